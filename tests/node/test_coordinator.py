@@ -21,6 +21,8 @@ from coord.errors import (
     Unavailable,
 )
 from coord.node import coordinator as module
+from coord.node import state_check
+from coord.node.batch_window import CONCURRENT_MIN
 from coord.node.coordinator import BARRIER_BIT, Coordinator, Wakeup
 from coord.node.pending import RESEND_MS
 from coord.node.port import Header
@@ -417,3 +419,20 @@ async def test_a_checkpoint_is_hashed_and_announced(node):
         ("n2", 4),
         ("n3", 4),
     ]
+
+
+async def test_a_requested_comparison_asks_the_leader_for_a_checkpoint(node, monkeypatch):
+    monkeypatch.setattr(state_check, "MIN_INTERVAL_S", 0)
+    node.coordinator.compare_state()
+    await until(lambda: node.talk("forward"))
+    assert node.talk("forward")[0][1].barriers == [module.CHECKPOINT_TOKEN]
+
+
+async def test_requests_that_wait_for_each_other_are_sent_without_other_input(node):
+    notes = [replace(NOTE, request_id=str(number)) for number in range(CONCURRENT_MIN)]
+    requests = [await started(node.coordinator.submit(note)) for note in notes]
+    assert len(node.talk("forward")) == CONCURRENT_MIN - 1
+    node.clock.ms += 50
+    await until(lambda: len(node.talk("forward")) == CONCURRENT_MIN)
+    await node.apply(*notes)
+    await asyncio.gather(*requests)

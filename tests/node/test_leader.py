@@ -343,6 +343,16 @@ def test_the_delay_of_a_takeover_counts_from_the_decision(requested, commit_ms, 
     assert node.step(1) == [c.Renew(taken=(c.Taken(handle=2, slot=0, term=2, delay_ms=delay_ms),))]
 
 
+def test_only_the_latest_grants_wait_for_their_confirmation(monkeypatch):
+    monkeypatch.setattr(module, "REQUESTS_MAX", 2)
+    node = Node(slots=3).reach(Phase.ACTIVE)
+    session = node.join("a")
+    for slot in range(3):
+        node.grant(session, slot)
+    node.beats(taken=[{"handle": 1, "slot": slot, "term": slot + 1} for slot in range(3)])
+    assert [taken.slot for taken in node.step(WINDOW_MS)[0].taken] == [1, 2]
+
+
 # ---- reports ----
 
 

@@ -370,3 +370,12 @@ def test_a_leader_returns_what_it_cannot_use_to_the_node_that_sent_it(node):
     assert effects.unknown_sessions == [b"w", b"x"]
     assert effects.outbox == [("n3", Envelope(talk={"strangers": {"session_ids": [b"y"]}}))]
     assert node.sent() == []
+
+
+def test_a_leader_times_a_takeover_from_applying_a_grant_that_it_did_not_decide(node):
+    release = c.Release(handle=1, slot=0, term=1)
+    grant = c.Grant(group="g", slot=0, judged_term=1, judged_owner=0, to=1)
+    node.lead().commit(c.Transfer(releases=(release,)), c.Transfer(grants=(grant,)))
+    node.replica.heartbeat(b"a", 1, NO_REPORT, [(0, 2)])
+    node.step(250)
+    assert node.engine.proposed()[0].taken == (c.Taken(handle=1, slot=0, term=2, delay_ms=250),)

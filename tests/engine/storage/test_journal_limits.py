@@ -182,3 +182,15 @@ def test_a_disk_error_at_the_start_is_quoted(operation, text):
     disk, _ = written(START)
     setattr(disk, operation, Mock(side_effect=OSError("bad sector")))
     assert refusal(disk, f"cannot {text}: bad sector") == {}
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+def test_a_command_that_looks_like_a_frame_neither_proves_nor_hides_damage(is_followed):
+    lookalike = encode_frame(Segment(1), b"")[0]
+    entry = formats.ENTRY.pack(formats.IS_ENTRY, 1, 1, 2 * len(lookalike)) + 2 * lookalike
+    disk, offsets = written(START, entry, *[b"\x07"] * is_followed)
+    disk.flip(FIRST, offsets[1])
+    if is_followed:
+        assert refusal(disk, "is damaged") == {"file": FIRST, "offset": str(offsets[1])}
+    else:
+        assert content(opened(disk)) == ([], 0, None)

@@ -156,13 +156,14 @@ async def test_a_flush_waits_for_slow_readers_up_to_its_timeout(server, stream):
 async def test_an_open_keeps_its_place_behind_a_pending_close(server, stream):
     session = await server.open()
     server.committing.clear()
-    await stream.send(open=OPEN | {"member": "b"})
+    for member in "bd":
+        await stream.send(open=OPEN | {"member": member})
     await stream.send(close={"session_id": session.id})
     await stream.send(open=OPEN)
     server.committing.set()
     await settle()
     await stream.send(open=OPEN | {"member": "c"})
-    urgent = [False, True, True, False]
+    urgent = [False, False, True, True, False]
     assert server.admission.commands.keys == [("client", one) for one in urgent]
 
 
