@@ -484,3 +484,12 @@ def test_proposals_are_accepted_up_to_each_limit(monkeypatch):
     node.engine.close()
     with pytest.raises(BrokenInvariant, match="closed"):
         node.step()
+
+
+@pytest.mark.parametrize(("after_s", "granted"), [(0.049, False), (0.051, True)])
+def test_a_node_has_priority_for_a_quarter_of_the_timeout_after_its_pre_vote(after_s, granted):
+    node = SingleEngine()
+    node.time_out()
+    node.now_s += after_s - 0.001
+    ready = node.deliver("n2", 1, vote_request=VoteRequest(last_index=1, pre=True))
+    assert sent(ready, "vote_reply")[0].granted is granted
