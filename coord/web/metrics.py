@@ -56,7 +56,7 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_commit_index": ("Index of the last log entry known to be committed.", ()),
     "coord_journal_bytes": ("Size of the journal on disk.", ()),
     "coord_disk_free_bytes": ("Free space on the journal's file system.", ()),
-    "coord_fsync_seconds": ("Duration of the journal's last fdatasync.", ()),
+    "coord_fsync_seconds": ("Duration of the journal's last sync: two fdatasync calls.", ()),
     "coord_round_trip_seconds": ("Largest round-trip time to a peer, measured by the kernel.", ()),
     "coord_log_lines_dropped_total": ("Log lines dropped because output blocked or failed.", ()),
     "coord_stalls": ("Number of times this node stalled in the last ten minutes.", ()),
@@ -65,7 +65,7 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         "How far this node's wall clock is ahead of the cluster's time; negative: behind.",
         (),
     ),
-    "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
+    "coord_diverged_nodes": ("Nodes whose state or log differs from the others'.", ()),
     "coord_feature_level": ("Active feature level; 0 until all nodes support level 3.", ()),
     "coord_certificate_expiry_timestamp_seconds": (
         "When this node's certificate (node), an intermediate (chain) or its CA (ca) expires.",

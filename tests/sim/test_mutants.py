@@ -34,6 +34,7 @@ QUICK = (
     "guardian-ignores-pause",
     "timers-ignore-pause",
     "promise-follows-slew",
+    "pause-on-the-wall-clock",
     "damage-taken-as-torn",
     "damaged-node-votes",
     "lost-acks-count",

@@ -19,6 +19,7 @@ from coord.sim.faults.restore import (
     restore_from_backup,
     restore_from_before_failsafe,
 )
+from coord.sim.faults.wall_clocks import wall_clocks_jump_during_a_pause
 
 BASIC_FAULTS: dict[Fault, float] = {
     node.kill_node: 3,
@@ -49,6 +50,7 @@ BASIC_FAULTS: dict[Fault, float] = {
     second_cluster_takes_an_endpoint: 0.5,
     **HOST_FAULTS,
     **CLOCK_FAULTS,
+    wall_clocks_jump_during_a_pause: 0.5,
 }
 
 

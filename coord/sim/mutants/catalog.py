@@ -22,6 +22,7 @@ from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
 from coord.sim.mutants.settings import SETTINGS_MUTANTS
+from coord.sim.mutants.wall_clocks import WALL_CLOCK_MUTANTS
 from coord.sim.options import Options
 from coord.sim.patches import PatchError, Patches
 from coord.sim.runner import Result, Simulation
@@ -333,6 +334,7 @@ MUTANTS = (
     *SETTINGS_MUTANTS,
     *FAILSAFE_MUTANTS,
     *CLOCK_MUTANTS,
+    *WALL_CLOCK_MUTANTS,
 )
 
 
