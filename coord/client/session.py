@@ -196,6 +196,11 @@ class StoppingWork:
         stopping = self._by_slot.get(slot)
         return stopping is not None and stopping.term == term
 
+    def owned_term(self, slot: int) -> int | None:
+        """The term whose work is stopping, unless the coordinator had ended it already."""
+        stopping = self._by_slot.get(slot)
+        return stopping.term if stopping is not None and stopping.released else None
+
     def pop(self, slot: int, term: int) -> Stopping | None:
         """Returns None if no work was stopping under this term."""
         return self._by_slot.pop(slot) if self.contains(slot, term) else None
@@ -502,9 +507,13 @@ class LeaseTracker:
         return actions
 
     def _run_failsafe(self, now: MemberMs) -> list[Action]:
-        actions: list[Action] = [*self.failsafe.due(now, self._lease_facts())]
+        lease = self._lease_facts()
+        if lease.term is None and self._deadline is not None and now < self.authority.until_ms:
+            # Like heartbeats, promises renew the lease while the work stops.
+            lease = lease._replace(term=self._stopping.owned_term(0))
+        actions: list[Action] = [*self.failsafe.due(now, lease)]
         until = self.failsafe.extended_ms
-        if self.authority.terms and until > self.authority.until_ms:
+        if lease.term is not None and until > self.authority.until_ms:
             self.authority = replace(self.authority, until_ms=until)
             self._warned = self._warned and until - now <= self.lease_ms // 3
         return actions
