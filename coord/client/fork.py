@@ -93,11 +93,14 @@ def _restore_signal_mask() -> None:
 def _reset_signals() -> None:
     """The parent's handlers would make `terminate()` do nothing in a child of the work. Handlers
     that an event loop runs are of no use in any child, which would pass its signals to the parent's
-    loop through the wakeup descriptor."""
-    if signal.set_wakeup_fd(-1) != -1 or current_call.get() is not None:
-        for number, default in STOP_SIGNALS.items():
-            if callable(signal.getsignal(number)):
-                signal.signal(number, default)
+    loop through the wakeup descriptor. Nor is one that calls a member's `close`. Other handlers may
+    be meant for the children."""
+    reset_all = signal.set_wakeup_fd(-1) != -1 or current_call.get() is not None
+    for number, default in STOP_SIGNALS.items():
+        handler = signal.getsignal(number)
+        code = getattr(handler, "__code__", None)
+        if callable(handler) and (reset_all or (code and "close" in code.co_names)):
+            signal.signal(number, default)
 
 
 def _check_grpc() -> None:

@@ -67,7 +67,7 @@ class OverdueCheck:
         self._overdue_ms = 0
         """How long rule 1 has applied without any demotion ending."""
         self._exposed_ms = 0
-        """How long rule 2 or 3 has applied in the second half of the lease."""
+        """How long rule 2 or 3 has applied without a break in the second half of the lease."""
         self._loop_answered = True
 
     def started(self, activity: Activity) -> None:
@@ -133,6 +133,7 @@ class OverdueCheck:
         draining = bool(stopping) and not self._lease_lost
         blocked = bool(self._working) and self._probe_loop()
         if not draining and not blocked:
+            self._exposed_ms = 0  # A loop that is only busy still cancels the work.
             return
         self._exposed_ms += elapsed_ms
         left_ms, lease_ms = self._ownership.left_ms(), self._ownership.lease_ms

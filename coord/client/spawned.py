@@ -2,10 +2,10 @@
 
 import asyncio
 import sys
-import threading
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
+from threading import Thread
 from typing import Any, TypeAlias
 
 from coord.client.processes import Process, descendants
@@ -23,7 +23,7 @@ class Job:
     future: Future[Any]
 
 
-Item: TypeAlias = Job | asyncio.Task[Any] | threading.Thread | Process
+Item: TypeAlias = Job | asyncio.Task[Any] | Thread | Process
 
 
 class Spawned:
@@ -34,21 +34,28 @@ class Spawned:
     tasks count.
     """
 
-    def __init__(self, function: object, *, is_work: bool) -> None:
+    def __init__(self, function: object, *, is_work: bool, outer: "Spawned | None" = None) -> None:
+        """`outer` belongs to the code that runs this work. If that is work too, as when it needs
+        the slots of two groups, everything counts for both."""
         self.package = package_of(function)
-        self.is_work = is_work
+        self.is_work: bool = is_work
+        self._outer = outer if outer is not None and outer.is_work else None
         self._items: dict[Item, None] = {}
         self._prune_above = PRUNE_ABOVE
         self._shielded: set[Item] = set()
         self._stopping = False
 
-    def add(self, item: Item) -> None:
+    def add(self, item: Item, *, shielded: bool = False) -> None:
+        if self._outer is not None:
+            self._outer.add(item, shielded=shielded)
         self._items[item] = None
+        if shielded:
+            self._shielded.add(item)
         # At once where that is possible, because these hold their results.
         if isinstance(item, Job):
-            item.future.add_done_callback(lambda _: self._items.pop(item, None))
+            item.future.add_done_callback(lambda _: self._forget(item))
         elif isinstance(item, asyncio.Task):
-            item.add_done_callback(lambda _: self._items.pop(item, None))
+            item.add_done_callback(lambda _: self._forget(item))
         elif len(self._items) > self._prune_above:
             self._prune_above = PRUNE_ABOVE + 2 * len(self._prune())
 
@@ -58,6 +65,9 @@ class Spawned:
             return True
         task = asyncio.current_task()
         return task is not None and task in self._items and self._counts(task)
+
+    def has_current_task(self) -> bool:
+        return asyncio._get_running_loop() is not None and asyncio.current_task() in self._items
 
     def running(self) -> list[Item]:
         return [item for item in self._prune() if self._counts(item)]
@@ -96,10 +106,14 @@ class Spawned:
     def _counts(self, item: Item) -> bool:
         return self.is_work or not isinstance(item, asyncio.Task) or item.cancelling() > 0
 
+    def _forget(self, item: Item) -> None:
+        self._items.pop(item, None)
+        self._shielded.discard(item)
+
     def _prune(self) -> list[Item]:
         for item in self._items.copy():
             if _has_ended(item):
-                self._items.pop(item, None)
+                self._forget(item)
         return list(self._items.copy())  # An item may have added another just before its end.
 
 
@@ -122,7 +136,7 @@ def describe(item: Item) -> str:
             return f"the job {item.name}"
         case Process():
             return f"process {item.pid}"
-        case threading.Thread():
+        case Thread():
             return f"the thread {item.name}"
         case _:
             return f"the task {getattr(item.get_coro(), '__qualname__', item.get_name())}"
@@ -134,7 +148,7 @@ def _has_ended(item: Item) -> bool:
             return item.future.done()
         case Process():
             return not item.is_running()
-        case threading.Thread():
+        case Thread():
             return not item.is_alive()
         case _:
             return item.done()

@@ -9,10 +9,10 @@ application's own code starts them.
 """
 
 import asyncio
+import signal
 import socket
-import subprocess
 import sys
-import threading
+import traceback
 from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
@@ -20,6 +20,8 @@ from contextlib import suppress
 from functools import partial, wraps
 from importlib import import_module
 from multiprocessing.process import BaseProcess
+from subprocess import Popen
+from threading import Lock, Thread
 from types import FrameType
 from typing import Any
 
@@ -42,16 +44,16 @@ PICKLING_POOLS = (ProcessPoolExecutor, getattr(futures, "InterpreterPoolExecutor
 """The second is a kind of ThreadPoolExecutor, from Python 3.14."""
 
 _wrapped: set[tuple[object, str]] = set()
-_wrapping = threading.Lock()
+_wrapping = Lock()
 
 
 def install(loop: asyncio.AbstractEventLoop) -> None:
-    """May be called repeatedly."""
+    """May be called repeatedly, also while a test has replaced `Popen` or `Thread` with a mock."""
     _wrap(ThreadPoolExecutor, "submit", _submit)
     _wrap(ProcessPoolExecutor, "submit", _submit)
-    _wrap(threading.Thread, "start", _start_thread)
+    _wrap(Thread, "start", _start_thread)
     _wrap(BaseProcess, "start", _start_process)
-    _wrap(subprocess.Popen, "__init__", _start_process)
+    _wrap(Popen, "__init__", _start_process)
     _wrap(asyncio.subprocess.Process, "__init__", _start_process)  # uvloop does not use Popen.
     if "anyio" in sys.modules:
         with suppress(ImportError, AttributeError):
@@ -123,6 +125,7 @@ async def _run_in_anyio_thread(
 
 def _start_thread(call: Call, spawned: Spawned, start: Any, thread: Any) -> None:
     recorded = spawned.is_work and not thread.daemon and _is_own_code(spawned)
+    recorded = recorded and not _is_handling_signal()
     if recorded:
         thread.run = partial(_run_as, call, thread.run)
     start(thread)
@@ -142,7 +145,9 @@ def _create_task(create_task: Any, *args: Any, **keywords: Any) -> object:
     task = create_task(*args, **keywords)
     call = current_call.get()
     if call and call.spawned and task.get_loop() is call.loop and _is_own_code(call.spawned):
-        call.spawned.add(task)
+        # What the cleanup of cancelled work starts is part of that cleanup.
+        creator = asyncio.current_task(call.loop) if call.cancel_requested else None
+        call.spawned.add(task, shielded=creator is not None and creator.cancelling() > 0)
     return task
 
 
@@ -163,10 +168,20 @@ def _is_own_code(spawned: Spawned) -> bool:
     if frame is None:
         return False
     package = top_level_package(str(frame.f_globals.get("__name__")))
+    if package == "asyncio":  # As in `wait_for(create_subprocess_exec(...))`, which makes a task.
+        return spawned.has_current_task()
     if package == "coord" or package in sys.stdlib_module_names:
         return False
     path = frame.f_code.co_filename
     return package == spawned.package or not ("site-packages" in path or "dist-packages" in path)
+
+
+def _is_handling_signal() -> bool:
+    """A handler runs in the context of the code that it interrupts. It often leaves the shutdown to
+    a thread, whose `close()` has to wait for the work."""
+    handlers = map(signal.getsignal, (signal.SIGTERM, signal.SIGINT))
+    codes = {getattr(handler, "__code__", None) for handler in handlers}
+    return any(frame.f_code in codes for frame, _ in traceback.walk_stack(sys._getframe()))
 
 
 def _name(function: object) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeAlias
 
-from coord.client.calls import Call, check_callback
+from coord.client.calls import Call, check_callback, current_call
 from coord.client.driver import SessionDriver
 from coord.client.records import Grant
 from coord.client.spawned import POLL_MS, Spawned
@@ -41,13 +41,14 @@ class WorkRunner:
         self._not_async = False
 
     async def run(self) -> None:
-        driver = self._driver
+        driver, caller = self._driver, current_call.get()
+        outer = caller.spawned if caller else None
         while True:
             await driver.until(lambda: driver.leaving or self._startable_grant() is not None)
             if driver.leaving:
                 return
             if (grant := self._startable_grant()) is not None:
-                spawned = Spawned(self._work, is_work=True)
+                spawned = Spawned(self._work, is_work=True, outer=outer)
                 call = driver.callbacks.start_work(grant, self._call_work, spawned)
                 await self._supervise(call, grant, spawned)
             if self._not_async:

@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from unittest import mock
 
 import pytest
 import uvloop
@@ -123,6 +124,10 @@ async def async_subprocess(job):
     await job.child.wait()
 
 
+async def subprocess_with_a_timeout(job):
+    job.child = await asyncio.wait_for(asyncio.create_subprocess_exec(*job.command), TIMEOUT_S)
+
+
 async def subprocess_from_a_job(job):
     job.child = await asyncio.get_running_loop().run_in_executor(
         None, lambda: subprocess.Popen(job.command)
@@ -144,6 +149,7 @@ async def child_of_a_terminated_shell(job):
         *((start, asyncio.run) for start in (shield, gather, task, async_subprocess)),
         *((start, asyncio.run) for start in (subprocess_from_a_job, child_of_a_terminated_shell)),
         *((start, uvloop.run) for start in (to_thread, shield, async_subprocess)),
+        *((subprocess_with_a_timeout, run) for run in (asyncio.run, uvloop.run)),
     ],
     ids=lambda function: f"{function.__module__.partition('.')[0]}.{function.__name__}",
 )
@@ -166,6 +172,27 @@ async def test_the_release_waits_for_a_job_of_a_task_that_on_demote_cancels(job)
         on_demote=lambda _: tasks.pop().cancel(),
     ) as (cluster, member):
         await assert_close_waits(cluster, member, job)
+
+
+async def test_the_release_waits_for_a_job_of_another_members_work_inside_the_work(job):
+    async with coord.testing.Member("orders", "a") as inner:
+        await inner.promote()
+        work = partial(inner.run_while_primary, lambda _: to_thread(job))
+        async with working(lambda _: work()) as (cluster, member):
+            await assert_close_waits(cluster, member, job)
+
+
+async def test_a_task_that_the_cleanup_starts_is_not_cancelled(job):
+    async def work(grant):
+        job.file.touch()
+        try:
+            await forever()
+        finally:
+            job.task = asyncio.create_task(job.run())
+
+    async with working(work) as (cluster, member):
+        await assert_close_waits(cluster, member, job)
+    assert not job.task.cancelled()
 
 
 async def test_on_demote_may_be_what_stops_a_job(job):
@@ -274,6 +301,20 @@ async def test_the_member_for_tests_waits_too(job):
         job.end()
         await demoting
     await running
+
+
+async def test_a_test_of_the_work_may_mock_what_the_sdk_wraps():
+    async def work(grant):
+        subprocess.Popen(["report"])  # noqa: ASYNC220
+        await asyncio.create_task(forever())
+
+    with mock.patch("subprocess.Popen") as popen, mock.patch("threading.Thread"):
+        async with coord.testing.Member("payments", "a") as member:
+            running = asyncio.create_task(member.run_while_primary(work))
+            await member.promote()
+            await member.demote()
+        await running
+    popen.assert_called_once_with(["report"])
 
 
 async def test_close_waits_for_the_release_timeout_that_the_group_has_now(job, monkeypatch):

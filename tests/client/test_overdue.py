@@ -112,15 +112,26 @@ def test_the_process_ends_before_the_lease(threaded_cluster, start, source, reas
     assert last_step_s(program) < wait_for(lambda: threaded_cluster.vacated_s)[0]
 
 
-def test_after_a_lost_lease_the_work_has_the_release_timeout_to_stop(threaded_cluster, start):
-    threaded_cluster.lease_ms = 900
+def test_after_a_lost_lease_the_work_has_the_release_timeout_although_its_loop_is_busy(
+    threaded_cluster, start
+):
+    threaded_cluster.lease_ms = 2000
     program = start("""
-def work(grant, stop):
+def be_busy(loop):
+    time.sleep(0.07)
+    loop.call_soon(be_busy, loop)
+
+def job(stop):
     print("working")
     stop.wait()
-    time.sleep(1)
+    time.sleep(1.5)
     print("stopped")
-run_sync(work)
+
+async def work(grant):
+    if grant.term == 1:
+        be_busy(asyncio.get_running_loop())
+    await coord.run_blocking(job)
+run(work)
 """)
     program.expect("working")
     threaded_cluster.leaderless = True
@@ -174,6 +185,39 @@ def test_sigterm_ends_a_forked_child_and_does_not_reach_its_parent(threaded_clus
     os.kill(program.process.pid, signal.SIGTERM)
     program.finish()
     assert threaded_cluster.vacated_s
+
+
+def test_a_thread_that_a_signal_handler_starts_is_not_part_of_the_work(start):
+    program = start("""
+def shut_down():
+    member.close()
+    print("closed")
+
+def work(grant, stop):
+    signal.raise_signal(signal.SIGTERM)
+    stop.wait()
+    time.sleep(0.1)
+    print("stopped")
+
+with coord.sync.Member("payments", "a") as member:
+    signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=shut_down).start())
+    member.run_while_primary(work)
+""")
+    assert program.finish().split() == ["stopped", "closed"]
+
+
+def test_a_child_from_outside_the_work_loses_only_a_handler_that_closes(start):
+    start("""
+def exit_code(handler):
+    signal.signal(signal.SIGTERM, handler)
+    child = fork(lambda: signal.raise_signal(signal.SIGTERM))
+    child.join()
+    return child.exitcode
+
+with coord.sync.Member("payments", "a") as member:
+    assert exit_code(lambda *_: member.close()) == -signal.SIGTERM
+    assert exit_code(lambda *_: sys.exit(3)) == 3
+""").finish()
 
 
 @pytest.mark.parametrize("children_file", [processes.CHILDREN, "/missing"], ids=["listed", "not"])
