@@ -13,6 +13,7 @@ import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
+from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -98,9 +99,18 @@ def _reset_signals() -> None:
     reset_all = signal.set_wakeup_fd(-1) != -1 or current_call.get() is not None
     for number, default in STOP_SIGNALS.items():
         handler = signal.getsignal(number)
-        code = getattr(handler, "__code__", None)
-        if callable(handler) and (reset_all or (code and "close" in code.co_names)):
+        if callable(handler) and (reset_all or _closes_a_member(handler)):
             signal.signal(number, default)
+
+
+def _closes_a_member(handler: object) -> bool:
+    """Recognizes `lambda *_: member.close()`, which does nothing in a child."""
+    if not isinstance(handler, FunctionType) or "close" not in handler.__code__.co_names:
+        return False
+    used = [handler.__globals__.get(name) for name in handler.__code__.co_names]
+    with suppress(ValueError):  # A variable that has no value yet.
+        used += [cell.cell_contents for cell in handler.__closure__ or ()]
+    return any(type(value).__module__ == "coord.client.sync" for value in used)
 
 
 def _check_grpc() -> None:

@@ -216,7 +216,7 @@ def exit_code(handler):
 
 with coord.sync.Member("payments", "a") as member:
     assert exit_code(lambda *_: member.close()) == -signal.SIGTERM
-    assert exit_code(lambda *_: sys.exit(3)) == 3
+    assert exit_code(lambda *_: sys.stdin.close() or sys.exit(3)) == 3
 """).finish()
 
 
