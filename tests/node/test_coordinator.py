@@ -1,6 +1,9 @@
 """The coordinator between its callers, its peers and one replica with a scripted engine."""
 
 import asyncio
+import gc
+import weakref
+from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 from unittest.mock import Mock, call
@@ -436,3 +439,33 @@ async def test_requests_that_wait_for_each_other_are_sent_without_other_input(no
     await until(lambda: len(node.talk("forward")) == CONCURRENT_MIN)
     await node.apply(*notes)
     await asyncio.gather(*requests)
+
+
+async def test_nothing_is_kept_of_calls_that_have_ended(node):
+    loop = asyncio.get_running_loop()
+    create, futures = loop.create_future, []
+
+    def create_future():
+        futures.append(weakref.ref(future := create()))
+        return future
+
+    async def attempt(call):
+        with suppress(Unavailable, OutcomeUnknown):
+            await call
+
+    coordinator = node.coordinator
+    for call_ in (
+        coordinator.read_barrier(timeout_ms=1),
+        coordinator.submit(replace(NOTE, request_id="lost"), timeout_ms=1),
+        coordinator.submit(NOTE, timeout_ms=99_000),
+    ):
+        loop.create_future = create_future
+        task = asyncio.create_task(attempt(call_))
+        loop.call_soon(delattr, loop, "create_future")
+        await settle()
+        await node.apply(NOTE)
+        await task
+    del task
+    await settle()
+    gc.collect()
+    assert [future() for future in futures] == [None] * 3

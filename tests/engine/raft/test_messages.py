@@ -1,6 +1,7 @@
 """The exact reaction of one engine to appends, replies, snapshots and votes."""
 
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 
@@ -296,6 +297,53 @@ def test_a_newer_term_in_a_reply_is_stored_and_acknowledges_nothing(leader):
     assert not leader.engine.transfer_leadership()
     leader.cut_power()
     assert leader.engine.status().raft_term == 5
+
+
+def test_appends_leave_early_only_beside_a_sync_of_the_leaders_present_term():
+    node = SingleEngine()
+    node.deliver("n2", node.campaign(), vote_reply=VoteReply())
+    node.engine.receive("n2", Raft(raft_term=1, vote_reply={"granted": True}))
+    assert len(node.step().early) == 2
+    heartbeats = node.step(0.05)
+    assert (heartbeats.early, len(heartbeats.outbox)) == ([], 2)
+    node.engine.propose(b"a")
+    node.engine.receive("n2", Raft(raft_term=2, vote_request={"pre": True}))
+    ready = node.engine.step()
+    kinds = [[one.WhichOneof("kind") for _, one in part] for part in (ready.early, ready.outbox)]
+    assert kinds == [["append", "append"], ["vote_reply"]]
+
+
+def test_an_append_ends_with_the_entry_that_reaches_its_size_limit(monkeypatch):
+    monkeypatch.setattr(syncobj, "BATCH_BYTES", 100)
+    leader = Leader()
+    for _ in range(5):
+        leader.engine.propose(b"x" * 60)
+    assert [len(append.entries) for append in sent(leader.step(), "append")] == [2, 2, 1]
+
+
+@pytest.mark.parametrize(
+    ("index", "rest"), [(1, (0, 0, b"\x01")), (3, (2, 1, b"\x01")), (9, (0, 0, b""))]
+)
+def test_a_snapshot_has_those_of_its_last_two_entries_that_are_in_the_log(leader, index, rest):
+    leader.engine.save(StateSnapshot(index, 2, b"state"))
+    assert SnapshotStore(leader.disk).load() == Snapshot(index, 2, *rest, b"state")
+
+
+def test_a_snapshot_reads_its_entries_again_if_a_compaction_moves_them(leader, monkeypatch):
+    readings = [IndexError, (b"later", 3, 2), (b"", 2, 1), (b"last", 3, 2)]
+    monkeypatch.setattr(stepper, "entry_at", Mock(side_effect=readings))
+    leader.engine.save(StateSnapshot(3, 2, b"state"))
+    assert SnapshotStore(leader.disk).load() == Snapshot(3, 2, 2, 1, b"last", b"state")
+
+
+def test_a_leader_with_a_full_disk_hands_over_to_any_peer():
+    leader = Leader(free_bytes_min=1)
+    leader.disk.free_bytes = lambda: 0
+    for _ in range(25):
+        leader.step(0.05)
+        if sent(leader.ack(3), "timeout_now"):
+            return
+    pytest.fail("it kept the leadership")
 
 
 # ---- a follower ----
