@@ -17,8 +17,6 @@ CPU_FILE = "/proc/cpuinfo"
 SECOND_NS = 1_000_000_000
 READ_EVERY_NS = 50_000_000
 """A reading leaves the guest, so it is too slow for every call of `is_primary`."""
-JUST_READ_NS = 500_000
-"""So that thousands of slots that are granted together share a few readings."""
 
 
 class HostClock:
@@ -86,11 +84,9 @@ class PauseMeter:
         return self._lost_ns // 1_000_000
 
     def update(self) -> None:
-        """Reads the host clock, unless that has just been done."""
+        """Reads the host clock now."""
         with self._lock:
             now_ns = self.clock.boot_ns()
-            if now_ns - self._read_at_ns < JUST_READ_NS:
-                return
             if reading := self.clock.read():
                 offset, lost_ns = (self.offset or reading).after(reading)
                 self._lost_ns += lost_ns

@@ -109,11 +109,9 @@ def test_frequent_callers_share_a_reading(failing):
 def test_a_grant_that_arrived_during_a_pause_is_not_started():
     guest = Guest()
     clock = SimpleNamespace(pauses=guest.meter, member_ms=guest.meter.lost_ms)
-    ownership = Ownership(primary(term=7), clock)
-    assert ownership.may_start(0, 7)
-    guest.boot_ns += MS
+    assert Ownership(primary(term=7), clock).may_start(0, 7)
     guest.pause(5000)
-    assert not ownership.may_start(0, 7)
+    assert not Ownership(primary(term=7), clock).may_start(0, 7)
 
 
 @pytest.fixture
@@ -129,7 +127,6 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(host_clock, "RTC_FILE", str(tmp_path / "rtc"))
     monkeypatch.setattr(host_clock, "CPU_FILE", str(tmp_path / "cpu"))
     monkeypatch.setattr(host_clock, "READ_EVERY_NS", 0)
-    monkeypatch.setattr(host_clock, "JUST_READ_NS", 0)
     monkeypatch.delenv("COORD_HOST_CLOCK", raising=False)
     forget()
     yield tmp_path

@@ -2,7 +2,7 @@
 
 import os
 
-from coord.client.session import LeaseTracker
+from coord.client.session import Authority, LeaseTracker
 from coord.host_clock import PauseMeter
 from coord.ports import Clock
 
@@ -18,6 +18,7 @@ class Ownership:
         self._tracker = tracker
         self._clock = clock
         self._pid = os.getpid()
+        self._checked: Authority | None = None
 
     @property
     def lease_ms(self) -> int:
@@ -38,7 +39,9 @@ class Ownership:
         """As `term`, with a new reading of the host clock. A grant that arrived during a pause of
         the machine is handled as soon as it resumes, before the next reading is due."""
         pauses: PauseMeter | None = getattr(self._clock, "pauses", None)
-        if pauses is not None:
+        # Thousands of slots that are granted together share one reading.
+        if pauses is not None and self._tracker.authority is not self._checked:
+            self._checked = self._tracker.authority
             pauses.update()
         return self.term(slot) == term
 

@@ -292,7 +292,9 @@ class SafetyChecker:
         terms = member.primary_terms()
         ended_us, before = self._last_authority.get(member.host, (0, {}))
         if not terms:
-            if ended_us > self.world.now_us:  # An agent renews while it restarts its program.
+            # An agent renews while it restarts its program. And a member may handle an
+            # acknowledgement before it notices a pause, which is safe: the renewal was committed.
+            if ended_us > self.world.now_us or member.clock.unnoticed_us:
                 self._last_authority[member.host] = (member.lease_end_us(), before)
             return
         self._last_authority[member.host] = (member.lease_end_us(), terms)

@@ -97,7 +97,7 @@ class MachineClock:
         self._stopped_us = 0
         """The length of all past suspends and pauses."""
         self._paused_us = 0
-        self._unnoticed_us = 0
+        self.unnoticed_us = 0
         """Pauses that `pauses` has yet to count."""
         self._lost_ms = 0
         self._jumped_us = 0
@@ -169,7 +169,7 @@ class MachineClock:
         assert self._stopped_at_us is not None
         length_us = self._oscillator_us() - self._stopped_at_us
         self._paused_us += length_us
-        self._unnoticed_us += length_us
+        self.unnoticed_us += length_us
         self.paused = False
         self.resume()
 
@@ -184,7 +184,7 @@ class MachineClock:
         if self._read_at_us != self._world.now_us:
             self._read()
         if self.pauses and not self.paused and (lost_ms := self.pauses.lost_ms()) != self._lost_ms:
-            self._lost_ms, self._unnoticed_us, self._jumped_us = lost_ms, 0, self._world.now_us
+            self._lost_ms, self.unnoticed_us, self._jumped_us = lost_ms, 0, self._world.now_us
         return MemberMs(self._member_us // MS + self._lost_ms)
 
     def engine_s(self) -> float:
@@ -224,7 +224,7 @@ class MachineClock:
         """The true time at which `member_ms` reaches a value, once it counts all pauses. Only for
         checkers."""
         self.steady_ns()
-        now_us = self._member_us + self._lost_ms * MS + self._unnoticed_us
+        now_us = self._member_us + self._lost_ms * MS + self.unnoticed_us
         if self.paused and self._stopped_at_us is not None:
             now_us += self._oscillator_us() - self._stopped_at_us
         span_us = (reading_ms * MS - now_us) / self._rate(max(0, self.slew_ppm))
