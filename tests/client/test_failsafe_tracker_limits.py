@@ -10,7 +10,8 @@ from coord.client.failsafe.tracker import (
     LeaseFacts,
     SendFailsafeReport,
 )
-from tests.client.test_failsafe_tracker import AFTER_EXPIRY, OWN, TERM, VIEW, B, C
+from coord.client.session import WarnAtRisk
+from tests.client.test_failsafe_tracker import AFTER_EXPIRY, OWN, TERM, VIEW, B, C, Member
 from tests.client.trackers import S1, S2
 
 PRIMARY = LeaseFacts(S1, TERM, False, 2970, 3000, 1000, 10_000)
@@ -149,3 +150,21 @@ def test_only_an_owner_that_depends_on_no_old_promise_acknowledges_a_set(
     tracker.extended_ms = extended_ms
     expected = [SendFailsafeReport(S1, OWN, 6, 0, 0, ())] * acknowledged
     assert [tracker.due(now, STANDBY) for now in (100, 1099, 1100)] == [expected, [], expected]
+
+
+@pytest.mark.parametrize(("answered_at", "warnings"), [(3739, 3), (3740, 2)])
+def test_a_promise_ends_an_episode_of_risk_only_with_more_than_a_third_of_the_lease(
+    answered_at, warnings
+):
+    """The rounds at 1470 and 1770 extend the lease to 4440 and 4740. Their answers are late."""
+    member = Member().join({0: TERM})
+    member.agreeing = set()
+    member.run_until(1470)
+    first = member.take(AskPromise)[-1].round
+    member.run_until(1770)
+    for now, round_ in ((2000, first), (answered_at, first + 1)):
+        member.run_until(now)
+        for peer in (B, C):
+            member.handle(member.tracker.promised(now, round_, peer))
+    member.run_until(4739)
+    assert len(member.take(WarnAtRisk)) == warnings

@@ -113,3 +113,15 @@ def test_an_awaited_group_is_not_created_with_several_slots(how):
     assert cluster.state.groups == {}
     ended = cluster.apply(c.EndFailsafeWait(group="payments", term=1 << TERM_COUNTER_BITS))
     assert (ended, cluster.state.awaited) == ([GroupChanged("payments")], {})
+
+
+def test_the_slot_of_an_awaited_group_is_vacant_only_from_its_creation():
+    later = [state(6, payments(failsafe_ms=10_000))]
+    cluster = started(restore_state(state(5), "new", 1, old_data=later))
+    cluster.advance_ms(2000)
+    cluster.planner.touch("payments")
+    cluster.advance_ms(9000)
+    cluster.create()
+    cluster.join("a")
+    cluster.run_planner()
+    assert cluster.state.history["payments"][-1].decide_ms == 0

@@ -166,14 +166,17 @@ async def test_roles_list_the_own_slots_and_those_of_a_small_group(node, slots):
 
 
 async def test_only_the_owner_is_reminded_of_a_release_request(node):
-    node.create("h", release_timeout_ms=300)
-    owner, standby = await node.open(group="h"), await node.open("b", group="h")
-    node.apply(AskRelease(asked=(AskedRelease(group="h", slot=0, term=1),), reason="why"))
+    node.create("h", slots=2, release_timeout_ms=300)
+    owner, standby = await node.open(group="h"), await node.open("b", group="h", nofailover=True)
+    node.apply(AskRelease(asked=(AskedRelease(group="h", slot=1, term=2),), reason="why"))
     roles = RoleEncoder(node)
     assert roles.pending_releases(standby) == []
     assert roles.pending_releases(owner) == [
         pb.ReleaseRequested(
-            session_id=owner.id, slot_term={"term": 1}, timeout=duration_to_proto(300), reason="why"
+            session_id=owner.id,
+            slot_term={"slot": 1, "term": 2},
+            timeout=duration_to_proto(300),
+            reason="why",
         )
     ]
     node.end(standby)
