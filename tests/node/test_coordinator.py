@@ -469,3 +469,9 @@ async def test_nothing_is_kept_of_calls_that_have_ended(node):
     await settle()
     gc.collect()
     assert [future() for future in futures] == [None] * 3
+
+
+async def test_a_wall_clock_that_differs_is_logged_once_with_the_name_of_its_node(node, caplog):
+    for peer in ("n2", "n3", "n2"):
+        await node.deliver(peer, node_report={"wall_ms": 10**9, "clock_periods": [{}]})
+    assert [one.peer for one in caplog.records if "wall clock" in one.message] == ["n2", "n3"]

@@ -125,3 +125,12 @@ def test_the_slot_of_an_awaited_group_is_vacant_only_from_its_creation():
     cluster.join("a")
     cluster.run_planner()
     assert cluster.state.history["payments"][-1].decide_ms == 0
+
+
+def test_the_planner_keeps_no_timer_for_a_group_that_is_awaited_no_more():
+    later = [state(6, payments(failsafe_ms=10_000))]
+    cluster = started(restore_state(state(5), "new", 1, old_data=later))
+    cluster.run_planner()
+    assert list(cluster.planner.former_since_ms) == ["payments"]
+    cluster.advance_ms(10_200)
+    assert cluster.planner.former_since_ms == {}

@@ -194,3 +194,14 @@ def test_a_command_that_looks_like_a_frame_neither_proves_nor_hides_damage(is_fo
         assert refusal(disk, "is damaged") == {"file": FIRST, "offset": str(offsets[1])}
     else:
         assert content(opened(disk)) == ([], 0, None)
+
+
+@pytest.mark.parametrize("covered", [False, True])
+def test_the_loss_of_the_last_segment_is_repairable_only_if_the_sync_record_covers_it(covered):
+    disk, offsets = written(START, bytes([formats.IS_CONTINUED]))
+    position = (2, 1) if covered else (1, offsets[1])
+    sync_record.write_record(disk, sync_record.SyncRecord(*position, 0, 0, 0))
+    if covered:
+        assert opened(disk).abstaining
+    else:
+        assert refusal(disk, "missing") == {"file": SECOND}
