@@ -8,6 +8,7 @@ import asyncio
 import logging
 
 from coord.engine.port import Contradiction, RolledBack
+from coord.engine.storage.journal import MARKER, NO_DOWNGRADE
 from coord.errors import ConfigError, CoordError
 from coord.node.coordinator import Coordinator
 from coord.node.state_check import StateDiverged
@@ -15,7 +16,6 @@ from coord.ports import Disk
 
 log = logging.getLogger("coord.daemon")
 
-MARKER = "diverged"
 REMOVED_MARKER = "removed"
 FINDINGS = (StateDiverged, RolledBack, Contradiction)
 LOG_FINDING = "finding about the log: "
@@ -59,10 +59,18 @@ def quarantine(disk: Disk, reason: str, marker: str = MARKER) -> bool:
 def check_quarantine(disk: Disk) -> None:
     """Raises ConfigError, after which the systemd unit does not restart the node."""
     for marker in (MARKER, REMOVED_MARKER):
-        if marker in disk.names():
-            reason = disk.read(marker).decode(errors="replace") or "see the node's earlier log"
+        if reason := _reason_in(disk, marker):
             raise ConfigError(f"the data directory has the marker file '{marker}': {reason}")
 
 
 def has_diverged_state(disk: Disk) -> bool:
-    return MARKER in disk.names() and not disk.read(MARKER).startswith(LOG_FINDING.encode())
+    reason = _reason_in(disk, MARKER)
+    return bool(reason) and not reason.startswith(LOG_FINDING)
+
+
+def _reason_in(disk: Disk, marker: str) -> str:
+    """Empty if there is no such marker, or if it is meant only for earlier releases."""
+    if marker not in disk.names():
+        return ""
+    text = disk.read(marker) or b"see the node's earlier log"
+    return text.removeprefix(NO_DOWNGRADE).decode(errors="replace")

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from coord.core.state import State
-from coord.daemon.quarantine import MARKER, has_diverged_state
+from coord.daemon.quarantine import has_diverged_state
 from coord.engine.storage import identity, segments, snapshot
+from coord.engine.storage.journal import MARKER
 from coord.engine.stored_log import read_log
 from coord.errors import StorageError
 from coord.node.replay import replay

@@ -238,8 +238,8 @@ def explain(finding: peer_pb2.Divergence) -> str:
         return (
             f"a leader contradicts what node {name} knows to be committed, so the cluster may have "
             f"lost acknowledged changes. Save that node's data with `coordctl backup save "
-            f"--data-dir`. Then restore the cluster, or accept the loss with `coordctl node "
-            f"replace {name}`"
+            f"--data-dir`. Then restore the cluster or, if a majority still runs, accept the loss "
+            f"with `coordctl node replace {name}`"
         )
     if finding.outvoted:
         return (

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from contextlib import suppress
 
 import grpc.aio
 import pytest
@@ -30,10 +31,15 @@ def put_back(cluster, name, copy):
 
 
 async def create_group(cluster, name):
-    leader = cluster.nodes[await cluster.leader()]
-    async with grpc.aio.insecure_channel(leader.api) as channel:
-        admin = admin_pb2_grpc.AdminServiceStub(channel)
-        await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=name))
+    """Retries, because a loaded machine causes elections."""
+    request = admin_pb2.CreateGroupRequest(name=name, request_id=f"create-{name}")
+
+    async def created():
+        async with grpc.aio.insecure_channel(cluster.nodes[await cluster.leader()].api) as channel:
+            with suppress(grpc.aio.AioRpcError):
+                return await admin_pb2_grpc.AdminServiceStub(channel).CreateGroup(request)
+
+    await eventually(created)
 
 
 async def status_with(cluster, name, condition):
@@ -42,6 +48,10 @@ async def status_with(cluster, name, condition):
         return status if status and condition(status) else None
 
     return await eventually(reached)
+
+
+async def raft_term(cluster, name):
+    return (await eventually(lambda: cluster.status(name))).header.raft_term
 
 
 def roles(status):
@@ -77,21 +87,28 @@ async def test_a_node_with_a_zeroed_block_abstains_until_it_is_refilled(tmp_path
         await status_with(cluster, "n2", has_group("kept"))
 
 
-async def test_a_leader_of_the_last_release_refills_a_node_that_can_then_be_downgraded(tmp_path):
+async def test_a_node_can_be_downgraded_only_after_a_leader_has_refilled_it(tmp_path):
     release = next(release for release in RELEASES if release.commit == "86be2ee")
     old = run_from(release.unpack(tmp_path / "previous"))
     cluster = LocalCluster(tmp_path / "cluster", places=[old, old, Place()])
     async with asyncio.timeout(90), cluster:
         await create_group(cluster, "kept")
         await status_with(cluster, "n3", has_group("kept"))
-        await cluster.kill("n3")
+        await asyncio.gather(cluster.kill("n2"), cluster.kill("n3"))
         zero_last_block(cluster, "n3")
+        log = cluster.folder / "n3.log"
         await cluster.start("n3")
-        await eventually(lambda: "votes again" in (cluster.folder / "n3.log").read_text())
-        for place in (old, Place()):
-            await restart_node(cluster, "n3", place)
-            status = await status_with(cluster, "n3", has_group("kept"))
-            assert roles(status)["n3"] != "abstaining"
+        await eventually(lambda: "abstains from elections" in log.read_text())
+        await cluster.kill("n3")
+        cluster.nodes["n3"].place = old
+        assert await exit_code(cluster, "n3") == 2
+        assert "0.2.0 or later" in " ".join(log.read_text().split())
+
+        cluster.nodes["n3"].place = Place()
+        await asyncio.gather(cluster.start("n2"), cluster.start("n3"))
+        await eventually(lambda: "votes again" in log.read_text())
+        await restart_node(cluster, "n3", old)
+        await status_with(cluster, "n3", has_group("kept"))
 
 
 async def test_a_rollback_is_found_after_an_election_and_ends_with_the_original_disk(tmp_path):
@@ -132,11 +149,13 @@ async def test_a_contradicted_node_keeps_the_last_copy_for_a_backup(tmp_path):
         await cluster.start("n3")
         for group in ("precious", "next"):  # The second write records the first as committed.
             await create_group(cluster, group)
+        lost_term = await raft_term(cluster, "n1")
         await asyncio.gather(cluster.kill("n1"), cluster.kill("n3"))
         put_back(cluster, "n3", old)
         await asyncio.gather(cluster.start("n2"), cluster.start("n3"))
-        # Two elections, so that the new leader's term is above that of the lost entries.
-        await restart_node(cluster, await cluster.leader(), Place())
+        # Otherwise n1 would win the next election, and contradict the other two.
+        while await raft_term(cluster, leader := await cluster.leader()) <= lost_term:
+            await restart_node(cluster, leader, Place())
 
         assert [await exit_code(cluster, "n1") for _ in range(2)] == [1, 2]
         await status_with(cluster, "n2", lambda one: "contradicts" in str(one.violations))

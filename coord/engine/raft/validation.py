@@ -19,7 +19,8 @@ LogEntry = tuple[bytes, int, int]
 CONTRADICTION_REMEDY = (
     "This data directory may have the only copy of them: save it with `coordctl backup save "
     "--data-dir`. Then restore the cluster from that backup or from one of the other nodes, which "
-    "makes terms unique again. To accept the loss instead, run `coordctl node replace NAME`"
+    "makes terms unique again. If a majority still runs, `coordctl node replace NAME` accepts the "
+    "loss instead"
 )
 
 

@@ -61,6 +61,13 @@ log = logging.getLogger("coord.engine")
 
 ABSTAINING = "abstaining"
 """This file exists from the discovery of a loss until a leader has refilled the log."""
+MARKER = "diverged"
+"""No release starts on a directory with this file; see `daemon.quarantine`."""
+NO_DOWNGRADE = (
+    b"this node has lost acknowledged entries and must not vote. Start it with coord 0.2.0 or "
+    b"later, which removes this file when a leader has refilled the log\n"
+)
+"""The marker of an abstaining node. It stops only the releases that cannot abstain."""
 ABSTENTION_REMEDY = (
     "That needs a majority of the voters without this node, so start the others. If there can be "
     "no such majority, run `coordctl backup save --stale`, and restore that backup"
@@ -323,7 +330,7 @@ class Journal:
                     f"the journal is damaged: it was synced up to byte {record.end} of "
                     f"{Segment(record.segment).name}, but its end is missing or unreadable"
                 )
-            else:
+            elif ABSTAINING not in self._disk.names():
                 self.committed = record.committed
         return obsolete
 
@@ -370,6 +377,14 @@ class Journal:
             self._disk.sync(ABSTAINING)
             self._disk.sync_names()
             self.setCurrentTerm(max(self._term, self._record.term) + 1, None)
+        if MARKER not in self._disk.names():
+            new = f"{MARKER}.new"  # A torn marker would stop this release too.
+            if new in self._disk.names():
+                self._disk.remove(new)
+            self._disk.append(new, NO_DOWNGRADE)
+            self._disk.sync(new)
+            self._disk.rename(new, MARKER)
+            self._disk.sync_names()
         self.abstaining, self._refill_term = True, self._term
         log.error(
             "this node has lost acknowledged entries, and abstains from elections until a leader "
@@ -378,8 +393,10 @@ class Journal:
         )
 
     def _end_abstention(self) -> None:
-        self._disk.remove(ABSTAINING)
-        self._disk.sync_names()
+        for name in (MARKER, ABSTAINING):
+            if name in self._disk.names():
+                self._disk.remove(name)
+                self._disk.sync_names()
         self.abstaining = False
         log.warning("a leader has refilled the log, and this node votes again; check its disk")
 

@@ -4,11 +4,14 @@ from contextlib import suppress
 
 import pytest
 
+from coord.daemon.quarantine import check_quarantine, has_diverged_state, store_finding
+from coord.engine.port import Contradiction
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage import sync_record
 from coord.engine.storage.journal import Journal
 from coord.engine.stored_log import read_log
-from coord.errors import StorageError
+from coord.errors import ConfigError, StorageError
+from coord.node.state_check import StateDiverged
 from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.engine.storage.rng import SeededRandom
 from tests.engine.storage.test_journal import content, filled, opened, segments
@@ -85,16 +88,34 @@ def test_only_an_entry_of_the_new_term_ends_the_abstention():
 def test_no_power_loss_during_the_repair_ends_the_abstention():
     for seed in range(200):
         disk, rng = MemoryDisk(), SeededRandom(seed)
-        filled(disk)
+        journal = filled(disk)
+        journal.setRaftCommitIndex(6)
+        journal.add(b"", 6, 3)
+        journal.sync()
         lose_end(disk, 60)
         for operations in (seed % 20, seed // 10):
             disk.cut_power_after(operations)
             with suppress(PowerLoss):
                 opened(disk)
             disk.crash(rng)
+            check_quarantine(disk)
         journal = opened(disk)
         assert journal.abstaining, seed
+        assert journal.committed == 0, "the lost writes may have replaced the entries that remain"
         assert journal.getCurrentTerm() > 3
+
+
+@pytest.mark.parametrize("error", [Contradiction("found"), StateDiverged("found")])
+def test_a_finding_stops_an_abstaining_node_too(error):
+    disk = MemoryDisk()
+    filled(disk)
+    lose_end(disk, 5)
+    opened(disk)
+    assert not has_diverged_state(disk)
+    store_finding(disk, error)
+    assert has_diverged_state(disk) == isinstance(error, StateDiverged)
+    with pytest.raises(ConfigError, match=r"'diverged': (finding about the log: )?found"):
+        check_quarantine(disk)
 
 
 @pytest.mark.parametrize("record", ["missing", "zeros", "old"])
