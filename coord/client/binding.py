@@ -116,7 +116,9 @@ class ClusterBinding:
             return
         if self.identity:
             self._follow(known, now)
-        elif len(clusters := self._candidates(known)) == 1:
+        clusters = self._candidates(known) if self.must_ask or not self.identity else []
+        if len(clusters) == 1:
+            self.must_ask = False
             self._bind(clusters[0])
         elif clusters:
             self.must_ask, self._unusable_until_ms = True, now + VERDICT_MS
@@ -132,6 +134,13 @@ class ClusterBinding:
             if len(foreign) < len(known):
                 self.problem += "Remove it from the endpoints"
                 return
+            if any(
+                one.identity.descends_from(own)
+                or (one.identity.is_later_sibling_of(own) and not one.has_leader)
+                for one in foreign.values()
+            ):
+                self.problem += "That is a restored cluster, which cannot be followed yet"
+                return
             self.problem += (
                 f"Correct the endpoints. If '{own}' is gone for good, as after a rebuild, name its "
                 f"replacement with {HOW_TO_TELL} and restart this program"
@@ -140,18 +149,19 @@ class ClusterBinding:
                 self._unusable_until_ms = now + VERDICT_MS
 
     def _candidates(self, known: Mapping[str, Answer]) -> list[ClusterIdentity]:
-        """The clusters that a first contact can mean. The remains of a restored one are none."""
+        """The clusters that a first contact can mean. The remains of a restored one are none, and
+        nor is a node that its cluster refuses because it was downgraded."""
+        own = self.identity or self.expected
         answers = [
             one
             for one in known.values()
-            if not self.expected
-            or one.may_be(self.expected)
-            or one.identity.descends_from(self.expected)
+            if not own or one.may_be(own) or (not self.identity and one.identity.descends_from(own))
         ]
         clusters: list[ClusterIdentity] = []
         for one in sorted(answers, key=lambda one: not one.identity.uid):
             replaced = any(other.identity.descends_from(one.identity) for other in answers)
-            if (one.has_leader or not replaced) and not any(map(one.may_be, clusters)):
+            is_same = one.may_be if one.has_leader else one.identity.matches
+            if (one.has_leader or not replaced) and not any(map(is_same, clusters)):
                 clusters.append(one.identity)
         return clusters
 
@@ -185,11 +195,12 @@ class ClusterBinding:
             uid = own.uid or seen.uid or (self.expected.uid if is_expected else "")
             ancestors = merge_ancestors(own.ancestors, seen.ancestors)
             self.identity = ClusterIdentity(seen.id, uid, max(own.epoch, seen.epoch), ancestors)
-            self.must_ask = False
+            self.must_ask &= not uid  # An ID from a state file may fit several clusters.
             self.on_change()
 
     def _move(self, new: ClusterIdentity) -> None:
         self.identity = replace(new, ancestors=merge_ancestors(self.identity.line(), new.ancestors))
+        self.must_ask = False
         self.on_change()
 
     # State files.

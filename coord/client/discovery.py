@@ -81,6 +81,7 @@ class Client:
             rng=rng or SystemRandomSource(),
             options=OPTIONS,
         )
+        self._pool.stragglers_max_s = timeout_ms / 4000
         weakref.finalize(self, self._pool.abandon)
 
     async def start(self) -> None:

@@ -472,6 +472,7 @@ class SessionDriver:
         now, tracker = self._now(), self._tracker
         match response.WhichOneof("kind"):
             case "acks":
+                self._registration.follow_cluster()
                 for ack in response.acks.acks:
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
                 self._notify_waiters()

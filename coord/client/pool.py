@@ -5,6 +5,7 @@ which cluster each endpoint leads to."""
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any
 
 import grpc
@@ -62,6 +63,8 @@ class NodeChannels:
         self.cluster = discover.cluster
         self.endpoints = Endpoints(endpoints, rng, self.directory)
         self.clock = clock
+        self.stragglers_max_s = inf
+        """Shortens a survey's wait for a hung node, so that a call has time left after it."""
         self._rng = rng
         self._credentials = Credentials(tls, token)
         self._options = options
@@ -235,7 +238,7 @@ class NodeChannels:
 
     async def _survey(self) -> None:
         cluster = self.cluster
-        answers = await survey(self.endpoints, self._ask, cluster)
+        answers = await survey(self.endpoints, self._ask, cluster, self.stragglers_max_s)
         now, before, problem = self.clock.member_ms(), cluster.identity, cluster.problem
         self.directory.next_survey_ms = now + SURVEY_PAUSE_MS
         cluster.settle(answers, now)

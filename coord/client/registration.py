@@ -30,6 +30,7 @@ class Registration:
         """`state_file` keeps the resume token and the cluster across restarts. The token allows
         acting as the member, so only the file's owner can read it."""
         self._cluster = cluster
+        self._saved_identity = cluster.identity
         self._open_request = open_request
         self._rng = rng
         self._file = None if state_file is None else Path(state_file)
@@ -92,6 +93,11 @@ class Registration:
         self._open_request.resume_token = b""
         self._save()
 
+    def follow_cluster(self) -> None:
+        """A cluster can get its UID during a session: after an upgrade, or a restore."""
+        if self._cluster.identity is not self._saved_identity:
+            self._save()
+
     def set_promise(self, duration_ms: int) -> None:
         if duration_ms != self.promise_ms:
             self.promise_ms = duration_ms
@@ -104,6 +110,7 @@ class Registration:
 
     def _save(self) -> None:
         """Writes in a thread: a slow disk must not delay heartbeats or any member's demotion."""
+        self._saved_identity = self._cluster.identity
         if self._file is not None and (self._saving is None or self._saving.done()):
             self._saving = asyncio.create_task(self._store_latest(self._file))
 

@@ -5,6 +5,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from math import inf
 from typing import TypeAlias
 
 import grpc
@@ -25,7 +26,10 @@ Metadata: TypeAlias = Sequence[tuple[str, str | bytes]]
 
 
 async def survey(
-    endpoints: Iterable[str], ask: Callable[[str], Awaitable[Answer]], binding: ClusterBinding
+    endpoints: Iterable[str],
+    ask: Callable[[str], Awaitable[Answer]],
+    binding: ClusterBinding,
+    stragglers_max_s: float = inf,
 ) -> dict[str, Answer]:
     """Returns the answers that came in time. `ask` raises CoordError."""
     answers: dict[str, Answer] = {}
@@ -44,7 +48,7 @@ async def survey(
         while waiting and not any(answer.identity for answer in answers.values()):
             _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         if waiting:
-            await asyncio.wait(waiting, timeout=STRAGGLERS_S)
+            await asyncio.wait(waiting, timeout=min(STRAGGLERS_S, stragglers_max_s))
     finally:
         for call in calls:
             call.cancel()

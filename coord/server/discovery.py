@@ -67,7 +67,11 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     async def ListNodes(
         self, request: discovery_pb2.ListNodesRequest, context: Context
     ) -> discovery_pb2.ListNodesResponse:
-        return discovery_pb2.ListNodesResponse(header=self._headers.with_nodes())
+        header = self._headers.with_nodes()
+        if not self._coordinator.status().quorum:
+            # A follower remembers a lost leader, and clients stay with a cluster that names one.
+            header.leader = ""
+        return discovery_pb2.ListNodesResponse(header=header)
 
     async def CheckTerm(
         self, request: discovery_pb2.CheckTermRequest, context: Context

@@ -59,6 +59,11 @@ def test_a_lagging_node_and_a_survivor_of_a_restore_are_no_disagreement():
     assert settle(ClusterBinding(ENDPOINTS), Answer(ORIGINAL), lagging, up(RESTORED)) == RESTORED
 
 
+def test_a_node_that_was_downgraded_too_late_is_no_second_cluster():
+    refused = Answer(ClusterIdentity("shop"), legacy=True)
+    assert settle(ClusterBinding(ENDPOINTS), refused, up(ORIGINAL), up(ORIGINAL)) == ORIGINAL
+
+
 @pytest.mark.parametrize(
     ("expected", "chosen"), [("shop/bb", TWIN), ("shop-3", GRANDCHILD), ("shop/aa", GRANDCHILD)]
 )
@@ -106,6 +111,15 @@ def test_a_restored_copy_is_not_followed_while_the_original_may_be_running():
     assert settle(binding, None, up(RESTORED), now=1000) == RESTORED
 
 
+@pytest.mark.parametrize(("own", "new"), [(ORIGINAL, RESTORED), (RESTORED, SIBLING)])
+def test_a_restored_cluster_is_awaited_until_it_has_a_leader(own, new):
+    binding = bound_to(own)
+    assert settle(binding, *[Answer(new)] * 3) == own
+    assert binding.verdict(0) is None
+    assert "restart" not in binding.problem
+    assert settle(binding, *[up(new)] * 3).matches(new)
+
+
 def test_a_second_restore_of_one_backup_is_followed_only_if_it_took_every_endpoint():
     binding = bound_to(RESTORED, expected="shop-2")
     assert settle(binding, up(SIBLING), up(SIBLING)) == RESTORED
@@ -128,6 +142,24 @@ def test_a_stored_cluster_holds_unless_the_user_names_another(expected, kept):
     binding = ClusterBinding(ENDPOINTS, expected_cluster(expected))
     assert binding.restore(bound_to(ORIGINAL).snapshot())
     assert settle(binding, up(TWIN)) == (ORIGINAL if kept else TWIN)
+
+
+@pytest.mark.parametrize(
+    ("answer", "chosen"),
+    [
+        (up(ORIGINAL), ORIGINAL),
+        (up(RESTORED), RESTORED),
+        (Answer(ClusterIdentity("shop"), True, True), ClusterIdentity("shop")),
+    ],
+)
+def test_a_stored_id_does_not_choose_between_two_clusters_that_have_it(answer, chosen):
+    binding = ClusterBinding(ENDPOINTS)
+    binding.restore({"id": "shop"})
+    assert not binding.admit(header(TWIN))
+    settle(binding, up(ORIGINAL), up(TWIN))
+    assert "different clusters" in binding.verdict(0).message
+    settle(binding, answer, up(ClusterIdentity("bank", "ff")))
+    assert binding.admit(header(chosen))
 
 
 def test_members_of_one_connection_cannot_come_from_different_clusters():

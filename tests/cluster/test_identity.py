@@ -9,18 +9,23 @@ from contextlib import AsyncExitStack, aclosing
 import pytest
 
 import coord
-from coord.daemon.local import LocalCluster, spawn
+from coord.client import survey
+from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import Conflict, Unavailable
 from tests.agent.conftest import AgentGroup, eventually
 from tests.cluster.test_restore import SETTINGS
 from tests.releases.recordings import RELEASES
-from tests.releases.test_upgrade import run_from
+from tests.releases.test_upgrade import restart_node, run_from
+
+PATIENT = "import coord.client.survey as survey; survey.STRAGGLERS_S = 60; "
+"""On a loaded machine, the second cluster may answer much later than the first."""
 
 
 async def coordctl(folder, *arguments, enter=()):
     log = folder / "coordctl.log"
     log.unlink(missing_ok=True)
-    command = (*enter, sys.executable, "-c", "from coord.cli.main import main; main()")
+    code = f"{'' if enter else PATIENT}from coord.cli.main import main; main()"
+    command = (*enter, sys.executable, "-c", code)
     program = await spawn(*command, *map(str, arguments), log=log, pipe=True)
     output, _ = await program.communicate()
     return program.returncode, " ".join((output.decode() + log.read_text()).split())
@@ -50,7 +55,7 @@ async def restore(cluster, backup, new_id, epoch, enter=()):
     lines = [line for line in cluster.config.read_text().splitlines() if not line.startswith("id ")]
     lines.insert(lines.index("[cluster]") + 1, f'id = "{new_id}"')
     cluster.config.write_text("\n".join(lines) + "\n")
-    shutil.rmtree(cluster.folder / "data")
+    shutil.rmtree(cluster.folder / "data", ignore_errors=True)
     options = ("--config", cluster.config, "--yes", "--epoch", epoch)
     code, text = await coordctl(cluster.folder, "backup", "restore", backup, *options, enter=enter)
     assert code == 0, text
@@ -71,7 +76,8 @@ async def twin(tmp_path):
         yield cluster
 
 
-async def test_endpoints_that_disagree_need_the_identity(own, twin, tmp_path):
+async def test_endpoints_that_disagree_need_the_identity(own, twin, tmp_path, monkeypatch):
+    monkeypatch.setattr(survey, "STRAGGLERS_S", 60)
     both, name = own.endpoints + twin.endpoints, await identity(own)
     with pytest.raises(Conflict, match=f"different clusters .*'{name}' at {own.endpoints[0]}"):
         await coord.Member("payments", "a", endpoints=both).start()
@@ -102,7 +108,7 @@ async def test_nobody_moves_to_a_cluster_that_appears_at_an_endpoint(own, twin):
         coord.Client(both, timeout_ms=2000) as client,
     ):
         old = await first.until_primary()
-        await client.primary("payments")
+        await eventually(lambda: coord_primary(client))
         await twin.start("n1")
         await twin.ready()
         await own.kill("n1")
@@ -166,6 +172,41 @@ async def test_a_rebuilt_cluster_is_refused_until_it_is_named(own, tmp_path):
         await agent.until(role="primary", cluster=name)
         async with member(cluster=name):
             assert sorted(await members(own)) == ["a", "b"]
+
+
+async def test_a_member_stores_the_uid_that_an_upgrade_gives_its_cluster(tmp_path):
+    old = run_from(RELEASES[-1].unpack(tmp_path / "previous"))
+    file = tmp_path / "member.json"
+    settings = (
+        '[timing]\nlease_default = "30s"\nheartbeat = "200ms"\n[[group]]\nname = "payments"\n'
+    )
+    async with (
+        LocalCluster(tmp_path / "own", nodes=1, settings=settings, places=[old]) as cluster,
+        coord.Member("payments", "a", endpoints=cluster.endpoints, state_file=file) as member,
+    ):
+        term = (await member.until_primary()).term
+        await restart_node(cluster, "n1", Place())
+        uid = (await identity(cluster)).partition("/")[2]
+        await eventually(lambda: uid in file.read_text())
+        assert member.term() == term
+
+
+async def test_a_follower_that_outlives_its_cluster_keeps_nobody_from_the_restored_one(tmp_path):
+    new, backup = LocalCluster(tmp_path / "new", nodes=1, settings=SETTINGS), tmp_path / "backup"
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(new.close)
+        old = await stack.enter_async_context(
+            LocalCluster(tmp_path / "old", nodes=2, settings=SETTINGS)
+        )
+        client = coord.Client(old.endpoints + new.endpoints, timeout_ms=60_000)
+        await stack.enter_async_context(client)
+        assert await client.members("payments") == []
+        await coordctl(tmp_path, "backup", "save", backup, "-e", old.endpoints[0])
+        await old.kill(await old.ready())
+        await restore(new, backup, "local-2", 1)
+        await new.ready()
+        async with coord.Member("payments", "a", endpoints=new.endpoints):
+            assert len(await client.members("payments")) == 1
 
 
 @pytest.mark.parametrize("release", [None, *RELEASES], ids=lambda one: one.commit if one else "now")
