@@ -383,6 +383,8 @@ class SimNode:
     # ---- links ----
 
     def hello(self) -> peer_pb2.Hello:
+        # A real node does this whenever it applies a configuration.
+        self.identity.join_guard.update_roster(self.replica.state, Roster)
         return self.identity.hello()
 
     def accepts_peer(self, hello: peer_pb2.Hello) -> bool:

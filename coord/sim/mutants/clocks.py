@@ -43,7 +43,7 @@ CLOCK_MUTANTS = (
         name="promise-follows-slew",
         safeguard="a promise runs on the clock that errs on the slow side",
         change=promise_on_member_clock,
-        faults=("members_lose_the_nodes", "slew_clock", "slew_clock"),
+        faults=("members_lose_the_nodes", *("slew_clock",) * 12),
         failsafe=True,
     ),
     Mutant(

@@ -13,9 +13,11 @@ from coord.client.failsafe import tracker
 from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
 from coord.client.handoff import HandoffTracker
+from coord.client.registration import Registration
 from coord.client.session import Authority, LeaseTracker
 from coord.core import failsafe
 from coord.core.fsm import failsafe as handlers
+from coord.core.fsm import restore
 from coord.core.fsm.transaction import Transaction
 from coord.core.ids import GroupName, LogIndex, Term
 from coord.core.leases import LeaseClock
@@ -119,9 +121,10 @@ def link_test_is_a_promise(patches: Patches) -> None:
 
 def restart_forgets_promises(patches: Patches) -> None:
     def free_at_ms(original: Original, self: FailsafeTracker, view: FailsafeView) -> Any:
-        return original(self, replace(view, former_promise_ms=0))
+        return original(self, view and replace(view, former_promise_ms=0))
 
     patches.wrap(FailsafeTracker, "_free_at_ms", free_at_ms)
+    patches.replace(Registration, "set_promise", lambda self, duration_ms: None)
 
 
 def acknowledged_while_extended(patches: Patches) -> None:
@@ -249,10 +252,11 @@ def turned_off_at_once(patches: Patches) -> None:
 
 
 def restore_ignores_limit(patches: Patches) -> None:
-    def restored(original: Original, *args: Any) -> Any:
-        return failsafe.former_stopped(original(*args))
+    def judge(original: Original, *args: Any) -> Any:
+        old = original(*args)
+        return replace(old, failsafe_ms=dict.fromkeys(old.failsafe_ms, 1))
 
-    patches.wrap(failsafe, "restored", restored)
+    patches.wrap(restore, "judge", judge)
 
 
 def limit_not_awaited(patches: Patches) -> None:

@@ -36,6 +36,13 @@ def _ignoring(module: object, name: str, **settings: Any) -> Callable[[Patches],
     return lambda patches: patches.wrap(module, name, call)
 
 
+def _ignore_pause(patches: Patches) -> None:
+    def why_blocked(original: Original, view: View, group: Group, *rest: Any) -> Any:
+        return original(view, replace(group, pause=None), *rest)
+
+    patches.wrap(assignment, "why_blocked", why_blocked)
+
+
 def _forget_dead_primary(patches: Patches) -> None:
     def furthest(view: View, group: Group) -> int:
         return max((one.report.progress for one in view.candidates(group)), default=-1)
@@ -155,7 +162,7 @@ SETTINGS_MUTANTS = (
     _mutant(
         "pause-ignored",
         "a paused group does not fail over",
-        lambda patches: patches.replace(assignment, "is_paused", lambda *_: False),
+        _ignore_pause,
         _group(),
         ("operator_pauses", "member_leaves"),
     ),
