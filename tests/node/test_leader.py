@@ -267,6 +267,18 @@ def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
     assert node.step(RETRY_MS) == [FIRST_BARRIER]
 
 
+def test_a_cluster_that_has_a_uid_is_given_no_other():
+    node = Node(uid="new").reach(Phase.COLLECTING)
+    node.state.settings = replace(SETTINGS, cluster_uid="old")
+    assert not any(isinstance(command, c.RaiseLevel) for command in node.step())
+
+
+def test_a_peer_whose_buffer_comes_late_learns_of_its_unknown_sessions():
+    node = active()
+    node.held("n3", strange=[{"session_id": b"?", "sequence": 1}])
+    assert node.leader.unknown_sessions == {"n3": [b"?"]}
+
+
 # ---- heartbeats ----
 
 

@@ -246,7 +246,8 @@ class SimMember:
         authority = self.tracker.authority
         floor_ms = max(self.tracker._deadline or 0, self.clock.member_ms())
         if authority.terms and authority.until_ms > floor_ms:
-            return self.clock.true_us_at_member_ms(authority.until_ms)
+            until_us = self.clock.true_us_at_member_ms(authority.until_ms)
+            return until_us if until_us > self.world.now_us else 0  # After an unnoticed pause.
         return 0
 
     def promised(self, incarnation: str, duration_ms: int) -> None:

@@ -1,5 +1,7 @@
 """When the planner acts, to the millisecond, and what it records as the reason."""
 
+from dataclasses import replace
+
 import pytest
 
 from coord.core import commands as c
@@ -289,3 +291,18 @@ def test_the_hold_starts_when_the_limit_of_a_former_primary_has_passed(cluster):
     handle = cluster.join("b").handle
     cluster.apply(c.ReportFailsafe(request_id="", handle=handle, incarnation="other"))
     assert plan_exactly_at(cluster, 1010 + 5050 + 400)[0].grants[0].to == handle
+
+
+def test_the_record_of_several_grants_describes_the_slot_that_changed_its_owner(cluster):
+    cluster.create(slots=2)
+    group = cluster.state.groups["payments"]
+    slots = [
+        replace(slot, term=term, last_member=member, vacant_detect_ms=detect_ms)
+        for slot, term, member, detect_ms in zip(group.slots, (1, 2), "ab", (111, 222), strict=True)
+    ]
+    cluster.state.groups["payments"] = replace(group, slots=tuple(slots))
+    cluster.state.highest_term = 2
+    cluster.join("a")
+    cluster.advance_ms(3000, alive="a")
+    (grants,) = [one for one in cluster.log if isinstance(one, c.Transfer) and one.grants]
+    assert [reason.detect_ms for reason in grants.reasons] == [222]

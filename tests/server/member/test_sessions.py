@@ -28,8 +28,8 @@ UNKNOWN = b"?" * 16
 
 
 @contextmanager
-def called_by(identity, *groups):
-    token = CALLER.set(Caller(identity, Role.MEMBER, frozenset(groups)))
+def called_by(identity, *groups, role=Role.MEMBER):
+    token = CALLER.set(Caller(identity, role, frozenset(groups)))
     try:
         yield
     finally:
@@ -163,7 +163,8 @@ async def test_a_resume_token_is_checked_with_a_majority_unless_its_session_has_
     with called_by("svc"):
         await node.open(resume_token=old.id)
         await node.open("b")
-    await node.open("c", resume_token=UNKNOWN)  # An admin may use any session.
+    with called_by("anna", role=Role.ADMIN):
+        await node.open("c", resume_token=UNKNOWN)  # An admin may use any session.
     assert node.read_barriers == 1
 
 
