@@ -267,9 +267,11 @@ def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
     assert node.step(RETRY_MS) == [FIRST_BARRIER]
 
 
-def test_a_cluster_that_has_a_uid_is_given_no_other():
+def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
     node = Node(uid="new").reach(Phase.COLLECTING)
-    node.state.settings = replace(SETTINGS, cluster_uid="old")
+    node.state.feature_level = FAILSAFE_LEVEL
+    node.leader.peer_levels.update(n2=FEATURE_LEVEL, n3=FAILSAFE_LEVEL)
+    node.engine.peers = tuple(PeerStatus(name, True, 0, 0) for name in ("n2", "n3"))
     assert not any(isinstance(command, c.RaiseLevel) for command in node.step())
 
 
