@@ -323,7 +323,8 @@ class SimMember:
         # Timers follow a jump of the clock at their next poll.
         jumped_us = max(self._thawed_us, self.clock.jumped_us)
         poll_us = self.clock.true_span_us((2 * POLL_MS * self.time_scale + DEMOTE_LATE_MS) * MS)
-        if late_ms > DEMOTE_LATE_MS and self.world.now_us - jumped_us > poll_us:
+        excused_us = max(jumped_us, self.clock.slewed_us + self.tracker.lease_ms * MS) + poll_us
+        if late_ms > DEMOTE_LATE_MS and self.world.now_us > excused_us:
             self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
         delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)

@@ -93,6 +93,8 @@ class MachineClock:
         self.paused = False
         self.paused_until_us = 0
         self.slew_ppm = 0
+        self.slewed_us = -(1 << 62)
+        """When `slew_ppm` last changed. Timers that were pending then keep their true time."""
         self._stopped_at_us: int | None = None
         self._stopped_us = 0
         """The length of all past suspends and pauses."""
@@ -143,7 +145,7 @@ class MachineClock:
     def slew(self, ppm: int) -> None:
         self._read()
         self._slewed = (self._raw_us, *self._slew_us())
-        self.slew_ppm, self._jumped_us = ppm, self._world.now_us
+        self.slew_ppm, self.slewed_us = ppm, self._world.now_us
 
     @property
     def suspended(self) -> bool:
