@@ -103,7 +103,7 @@ def main() -> None:
     )
     options.add_argument("--minutes", type=float, help="duration of `soak`")
     options.add_argument(
-        "--members", type=int, help="number of members in `soak`, `members` and `overload`"
+        "--members", type=int, help="number of members in the benchmarks with a load"
     )
     options.add_argument(
         "--streams", type=int, help="number of connections in `members` and `overload`"
@@ -136,10 +136,14 @@ def main() -> None:
     options.add_argument(
         "--only",
         metavar="PARTS",
-        help="the parts of `all` to run, separated by commas; `none` only installs and renders",
+        help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
+        "For `recovery`: the faults, as named in its JSON, and `stalled`",
     )
     options.add_argument(
-        "--lease", type=int, dest="lease_ms", help="lease in `members` and `overload`, in ms"
+        "--lease",
+        type=int,
+        dest="lease_ms",
+        help="lease in `members`, `overload` and `recovery`, in ms",
     )
     args = options.parse_args()
     if not args.name:

@@ -154,16 +154,17 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
 
 
 async def start_generators(
-    cluster: LocalCluster, plan: Plan, system: str, stack: AsyncExitStack
+    cluster: LocalCluster, plan: Plan, system: str, stack: AsyncExitStack, offset: int = 0
 ) -> Reports:
-    """Start as many generator processes as the plan needs, without waiting for members to join."""
+    """Start as many generator processes as the plan needs, without waiting for members to join.
+    They are numbered from `offset`."""
     reports = Reports()
     processes = ceil(plan.streams / STREAMS_PER_PROCESS)
     for number in range(processes):
         first, last = (plan.members * part // processes for part in (number, number + 1))
         generator = await spawn(
             *build_command(system, "sessions"),
-            *(str(first), str(last - first), str(ceil(plan.streams / processes))),
+            *(str(offset + first), str(last - first), str(ceil(plan.streams / processes))),
             *(str(plan.joining_s), str(plan.lease_ms / 1000)),
             log=cluster.folder / f"sessions-{number}.log",
             pipe=True,

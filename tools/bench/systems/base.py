@@ -81,7 +81,8 @@ class PeerCluster(LocalCluster):
         node = self.nodes[name]
         if not node.running:
             log = self.folder / f"{name}.log"
-            node.process = await spawn(self.find_program(), *self.command(node), log=log)
+            command = (*node.place.enter, self.find_program(), *self.command(node))
+            node.process = await spawn(*command, log=log)
 
     async def find_leader(self) -> str | None:
         """Return the leader if all running nodes follow it and have caught up."""

@@ -2,16 +2,21 @@
 
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+import grpc.aio
+
+from coord.api.v1 import admin_pb2, discovery_pb2
+from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.config.access import token_digest
-from coord.daemon.local import LocalCluster
+from coord.daemon.local import CALL_S, LocalCluster
 from coord.errors import ConfigError
 from tools.bench.cluster import GROUP, MemberGroup, start_witness
+from tools.bench.generators.grpc_client import open_channel
 from tools.bench.systems.base import PeerCluster, PeerMemberGroup, PeerTiming, install
 from tools.bench.systems.etcd.cluster import Etcd, SecureEtcd
 from tools.bench.systems.sentinel.cluster import Sentinel
@@ -40,6 +45,15 @@ class SecureCoord(SecureCluster):
             for number, token in enumerate(self.writer_tokens)
         )
         super().__init__(folder, access + settings)
+
+    async def status(self, name: str) -> admin_pb2.GetStatusResponse | None:
+        """Only the header, which names the leader. The whole status of many groups is a load."""
+        async with open_channel(self.nodes[name].api, self._credentials) as channel:
+            with suppress(grpc.aio.AioRpcError):
+                call = DiscoveryServiceStub(channel).ListNodes
+                reply = await call(discovery_pb2.ListNodesRequest(), timeout=CALL_S)
+                return admin_pb2.GetStatusResponse(header=reply.header)
+        return None
 
 
 def client_variables(cluster: LocalCluster) -> dict[str, str]:

@@ -5,7 +5,8 @@ a second it would need most of the machine, and etcd's members would expire. So 
 h2 library, and sends a connection's renewals in one write.
 
 As in etcd's Go client (client/v3/lease.go), a lease runs from the reply, an unanswered renewal is
-repeated every 500 ms, and a broken stream is opened again after 500 ms, here on the next node.
+repeated every 500 ms, and a broken stream is opened again after 500 ms, here on the next node. Only
+keepalive pings let that client leave a frozen node, so the model has them, as early as possible.
 
 For the arguments, see `generators.sessions.run_members`.
 """
@@ -70,6 +71,8 @@ def create_tls_context() -> ssl.SSLContext | None:
 
 TLS = create_tls_context()
 RETRY_S = 0.5
+SILENCE_S = 10 + 1
+"""grpc-go pings after at least 10 s without data. The timeout of that ping is the user's choice."""
 OK, LEASE_EXISTS = b"0", b"9"
 """gRPC status codes. A lease exists if the reply to an earlier attempt was lost."""
 
@@ -91,21 +94,22 @@ class Stream(Connection):
 
     async def serve(self, address: str) -> None:
         host, _, port = address.rpartition(":")
-        reader, writer = await asyncio.open_connection(host, int(port), ssl=TLS)
+        async with asyncio.timeout(SILENCE_S):
+            reader, writer = await asyncio.open_connection(host, int(port), ssl=TLS)
         self._writer, self._http, self._received = writer, H2Connection(), bytearray()
         try:
             self._http.initiate_connection()
             self._keepalive = self._start_call("LeaseKeepAlive")
             self._grant_next()
             self._repeat()
-            while data := await reader.read(1 << 16):
+            while data := await asyncio.wait_for(reader.read(1 << 16), SILENCE_S):
                 for event in self._http.receive_data(data):
                     self._handle_event(event)
                 if reply := self._http.data_to_send():
                     writer.write(reply)
         finally:
             self._writer = None
-            writer.close()
+            writer.transport.abort()
 
     def _start_call(self, method: str) -> int:
         stream = self._http.get_next_available_stream_id()
