@@ -26,7 +26,8 @@ def build_parser() -> argparse.ArgumentParser:
         prog=COMMAND,
         description="Simulate clusters with injected clock, network, disk and process faults. "
         "Checks safety (at most one primary, nothing acknowledged is lost) and liveness (the "
-        "cluster recovers once the faults stop). Exit status: 0 success, 1 safety violation "
+        "cluster recovers once the faults stop, and trouble in a minority of nodes costs no "
+        "primary its term). Exit status: 0 success, 1 safety violation "
         "or undetected mutant, 2 liveness failure or invalid input.",
     )
     parser.add_argument(
@@ -59,6 +60,12 @@ def build_parser() -> argparse.ArgumentParser:
         help="run only small groups in failsafe mode, with dense faults; with --mutants, test the "
         "mutants of failsafe mode in these same runs",
     )
+    kind.add_argument(
+        "--minority",
+        action="store_true",
+        help="trouble only a minority of nodes, with slow, hung and full disks, slow links and "
+        "freezes; no primary may lose its term",
+    )
     parser.add_argument(
         "--shrink",
         action="store_true",
@@ -88,7 +95,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = build_parser().parse_args(arguments)
     if args.mutants is not None:
         return _run_mutants(args)
-    campaign = Campaign(args.config, args.failsafe)
+    campaign = Campaign(args.config, args.failsafe, args.minority)
     try:
         campaign.options("1")
     except ConfigError as error:
@@ -178,10 +185,15 @@ def _format_summary(summary: Summary) -> str:
         f"; in failsafe mode: {summary.faults_in_failsafe} faults, {summary.extensions} extensions "
         f"by promises, {summary.takeovers} takeovers after promises"
     )
+    minority = (
+        f"; with a troubled minority: {summary.minority_runs} runs, "
+        f"{summary.healthy_primary_s:.0f} s of healthy primaries"
+    )
     return (
         f"{stats['runs']} runs, {stats['faults']} faults, {stats['virtual_hours']} simulated "
         f"hours: {stats['violations']} safety violations, {stats['liveness_failures']} liveness "
         f"failures{failsafe if summary.extensions else ''}"
+        f"{minority if summary.minority_runs else ''}"
     )
 
 
@@ -191,6 +203,8 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: Result)
         command += f" --config {args.config}"
     if args.failsafe:
         command += " --failsafe"
+    if args.minority:
+        command += " --minority"
     if args.shrink and args.faults is None:
         kept = shrink(
             campaign, result, lambda line: print(f"  {line}", file=sys.stderr, flush=True)

@@ -11,8 +11,8 @@ from traceback import format_exc
 from coord.config import load
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
-from coord.sim.options import Options, options_from_config
-from coord.sim.runner import Result, Simulation, failsafe_options
+from coord.sim.options import Options, maybe_trouble_minority, options_from_config
+from coord.sim.runner import Result, Simulation, failsafe_options, minority_options
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300
@@ -27,15 +27,19 @@ class Campaign:
     """A cluster.toml to take nodes, groups and timing from."""
     failsafe: bool = False
     """Only runs with `Options.failsafe_only`."""
+    minority: bool = False
+    """Only the phase with trouble in a minority of nodes."""
 
     def options(self, seed: str) -> Options | None:
         if self.failsafe:
             return failsafe_options(seed)
+        if self.minority:
+            return minority_options(seed)
         if self.config is None:
             return None
-        return options_from_config(
-            load(self.config), SimRandomSource(f"{seed}/options"), tuple(FAULTS)
-        )
+        rng = SimRandomSource(f"{seed}/options")
+        options = options_from_config(load(self.config), rng, tuple(FAULTS))
+        return maybe_trouble_minority(options, rng.child("minority"))
 
     def run(
         self,
@@ -69,6 +73,8 @@ class Summary:
     faults_in_failsafe: int = 0
     extensions: int = 0
     takeovers: int = 0
+    minority_runs: int = 0
+    healthy_primary_s: float = 0
     dense_faults: int = 0
     dense_cpu_s: float = 0
     """Excludes runs with `sparse_faults`, which exist to cover time rather than faults."""
@@ -81,6 +87,8 @@ class Summary:
         self.faults_in_failsafe += result.faults_in_failsafe
         self.extensions += result.extensions
         self.takeovers += result.takeovers
+        self.minority_runs += result.healthy_primary_s > 0
+        self.healthy_primary_s += result.healthy_primary_s
         if not result.sparse_faults:
             self.dense_faults += result.faults
             self.dense_cpu_s += result.cpu_s
@@ -105,6 +113,8 @@ class Summary:
             "faults_in_failsafe": self.faults_in_failsafe,
             "extensions_by_promises": self.extensions,
             "takeovers_after_promises": self.takeovers,
+            "minority_runs": self.minority_runs,
+            "healthy_primary_seconds": round(self.healthy_primary_s),
         }
 
     @property
@@ -146,6 +156,8 @@ def shrink(campaign: Campaign, result: Result, log: Callable[[str], None]) -> li
     simulation = Simulation(result.seed, campaign.options(result.seed))
     end_us = result.virtual_s * 1e6
     kept = [fault.number for fault in simulation.planned if fault.at_us <= end_us]
+    if result.virtual_s > simulation.options.duration_s:
+        kept += [trouble.number for trouble in simulation.planned_troubles]
     runs, part = 0, max(1, len(kept) // 2)
     while runs < SHRINK_RUNS:
         start, shrunk = 0, False

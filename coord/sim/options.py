@@ -36,6 +36,12 @@ LEASE_FACTOR_MAX = 1.25
 """How much an operator may lengthen the lease of a group in failsafe mode."""
 LIMIT_LEASES_MAX = 6
 """Limits are short, so that runs reach them."""
+LEASE_ELECTIONS = 5
+"""The shortest lease that must outlast any trouble of a minority, in maximum election timeouts.
+With the default timeouts it is 2 s."""
+MINORITY_SHARE = 0.5
+"""The fraction of runs with three nodes and such a lease that end with trouble in a minority. Those
+with five nodes all do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +95,12 @@ class Options:
     failsafe_only: bool = False
     """One small group in failsafe mode, with the faults that matter to it. No fault is injected
     while the group has long been without a primary."""
+    minority_leases: float = 0
+    """The length of a last phase in which only a minority of nodes is troubled, in leases."""
+    troubles: tuple[str, ...] = ()
+    """The names of that phase's troubles; empty means all."""
+    slow_transfer: bool = False
+    """That phase ends with a large snapshot over a slow link."""
 
     def __str__(self) -> str:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -213,6 +225,42 @@ def maybe_use_failsafe(options: Options, rng: SimRandomSource, kinds: tuple[str,
         return options
     chosen = tuple(kind for kind in kinds if rng.happens(0.6))
     return replace(options, groups=groups, faults=options.faults + chosen)
+
+
+def maybe_trouble_minority(options: Options, rng: SimRandomSource) -> Options:
+    longest_ms = max(
+        plan.spec.lease_ms or options.settings.lease_default_ms for plan in options.groups
+    )
+    if (
+        options.brief_outages
+        or options.excess_drift
+        or longest_ms < LEASE_ELECTIONS * options.engine.election_max_ms
+        or not (len(options.nodes) > 3 or rng.happens(MINORITY_SHARE))
+    ):
+        return options
+    slow_transfer = options.engine.tail_kept <= 30 and rng.happens(0.3)
+    return replace(options, minority_leases=8, slow_transfer=slow_transfer)
+
+
+def draw_minority_options(rng: SimRandomSource) -> Options:
+    """Draws a run that has only the phase with trouble in a minority, at the default timing. It has
+    many primaries, because each of them uses other nodes."""
+    engine = EngineSettings(tail_kept=30, free_bytes_min=FREE_BYTES_MIN)
+    spec = GroupSpec(lease_ms=rng.one_of([LEASE_ELECTIONS * engine.election_max_ms, 3000, 5000]))
+    return Options(
+        nodes=node_names(rng.one_of([3, 5])),
+        groups=tuple(
+            GroupOptions(name=GroupName(name), spec=spec, members=1 + (name == "a"))
+            for name in "abcde"
+        ),
+        engine=engine,
+        delay_ms=rng.between(0.1, 5),
+        jitter_ms=rng.between(0, 5),
+        duration_s=0,
+        agents=rng.one_of([0, 0, 0.5]),
+        minority_leases=15,
+        slow_transfer=rng.happens(0.3),
+    )
 
 
 def draw_failsafe_options(rng: SimRandomSource, weights: Mapping[str, float]) -> Options:

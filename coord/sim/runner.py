@@ -2,12 +2,15 @@
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from coord.core.ids import GroupName
 from coord.node.leader import Phase
+from coord.sim.checks.minority import MinorityPhase
 from coord.sim.checks.outage import check_outage
 from coord.sim.checks.safety import SafetyChecker
 from coord.sim.checks.stability import check_stability
+from coord.sim.checks.transfer import check_transfer
 from coord.sim.cluster.agent import SimAgent
 from coord.sim.cluster.bindings import bind_to_simulator
 from coord.sim.cluster.links import SimLinks
@@ -20,11 +23,15 @@ from coord.sim.env.network import Network, StaleReplies
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.admin import undo_admin_changes
 from coord.sim.faults.catalog import EXTRA_FAILSAFE_FAULTS, FAILSAFE_RUN_FAULTS, FAULTS
+from coord.sim.faults.membership import is_fully_redundant
+from coord.sim.faults.minority import TROUBLES
 from coord.sim.options import (
     Options,
     draw_failsafe_options,
+    draw_minority_options,
     draw_options,
     maybe_restrict_failover,
+    maybe_trouble_minority,
     maybe_use_failsafe,
 )
 from coord.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_timeout_ms, repair_all
@@ -41,6 +48,8 @@ OUTAGE_CHECK_SHARE = 0.25
 several nodes all do."""
 DIRECTED_SHARE = 0.4
 """The fraction of a `--failsafe` campaign's runs that are one of `DIRECTED_RUNS`."""
+TROUBLE_EVERY_LEASES = 0.5
+"""Most of these attempts find that no further node may be troubled."""
 
 
 @dataclass(slots=True)
@@ -59,6 +68,8 @@ class Result:
     extensions: int = 0
     takeovers: int = 0
     """See `FailsafeChecker` for both."""
+    healthy_primary_s: float = 0
+    """See `MinorityPhase.primary_s`."""
     sparse_faults: bool = False
     cpu_s: float = 0
 
@@ -80,7 +91,13 @@ def ordinary_options(seed: str) -> Options:
     root = SimRandomSource(seed)
     options = draw_options(root.child("options"), tuple(FAULTS))
     options = maybe_restrict_failover(options, root.child("settings"))
-    return maybe_use_failsafe(options, root.child("failsafe"), tuple(EXTRA_FAILSAFE_FAULTS))
+    options = maybe_use_failsafe(options, root.child("failsafe"), tuple(EXTRA_FAILSAFE_FAULTS))
+    return maybe_trouble_minority(options, root.child("minority"))
+
+
+def minority_options(seed: str) -> Options:
+    """A run of a `--minority` campaign."""
+    return draw_minority_options(SimRandomSource(f"{seed}/minority options"))
 
 
 def failsafe_options(seed: str) -> Options:
@@ -118,7 +135,14 @@ class Simulation:
         self.world.environment = lambda: bind_to_simulator(self.options.time_scale)
         self.rng = root.child("start")
         self.machines: dict[str, MachineClock] = {}
-        self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
+        planned = self._plan(root)
+        self.planned = [fault for fault in planned if only is None or fault.number in only]
+        self.planned_troubles = [
+            trouble
+            for trouble in self._plan_troubles(root.child("troubles"), len(planned) + 1)
+            if only is None or trouble.number in only
+        ]
+        """Their times count from the start of their phase, with a lease as one second."""
         self.faults = 0
         """The number of faults that were applicable and took effect."""
         self._faults_in_failsafe = 0
@@ -191,6 +215,17 @@ class Simulation:
             at_s += options.fault_every_s * rng.between(0, 2)
         return planned
 
+    def _plan_troubles(self, rng: SimRandomSource, first_number: int) -> list[PlannedFault]:
+        kinds = self.options.troubles or tuple(TROUBLES)
+        weights = [TROUBLES[kind][1] for kind in kinds]
+        planned: list[PlannedFault] = []
+        leases = 0.0
+        while leases < self.options.minority_leases:
+            kind = rng.weighted(kinds, weights)
+            planned.append(PlannedFault(first_number + len(planned), int(leases * SECOND), kind))
+            leases += TROUBLE_EVERY_LEASES * rng.between(0, 2)
+        return planned
+
     def _machine(self, name: str) -> MachineClock:
         """Creates a machine's clock. Any two rates differ by less than the allowed drift, unless
         `excess_drift` is set."""
@@ -242,6 +277,8 @@ class Simulation:
                 check_stability(self, self._workload, self._root.child("stability"))
             if self.options.failsafe_only and not (violations or result.liveness_failures):
                 result.liveness_failures = self._check_outage()
+            if self.options.minority_leases and not (violations or result.liveness_failures):
+                result.liveness_failures, result.healthy_primary_s = self._check_minority()
         result.virtual_s = self.world.now_us / SECOND
         result.faults = self.faults
         result.faults_in_failsafe = self._faults_in_failsafe
@@ -276,12 +313,43 @@ class Simulation:
         self.rng = self._root.child("outage")
         if len(self.nodes) == 1 and not self.rng.happens(OUTAGE_CHECK_SHARE):
             return []
-        # Some repairs restart a member.
-        while self._last_repair_us > self.world.now_us and not self.checker.violations:
-            self.world.run_until(self._last_repair_us, self.checker.violations)
-        problems = self._recover(self.checker.violations)
+        problems = self._recover_after_last_repair()
         self.rng = self._root.child("outage check")
         return problems or check_outage(self, self.options.groups[0].name)
+
+    def _check_minority(self) -> tuple[list[str], float]:
+        """Returns the liveness failures, and the primary-seconds that were checked."""
+        violations = self.checker.violations
+        problems = self._recover_after_last_repair()
+        if problems or violations or not is_fully_redundant(self):
+            return problems, 0
+        phase = MinorityPhase(self)
+        # No lease is left that an earlier fault has shortened.
+        self.world.run_until(self.world.now_us + phase.lease_us, violations)
+        self.trace("minority phase")
+        start_us = self.world.now_us
+        for trouble in self.planned_troubles:
+            at_us = start_us + trouble.at_us * phase.lease_us // SECOND
+            self.world.at(at_us, partial(self._inject_trouble, phase, trouble))
+        end_us = start_us + self.options.minority_leases * phase.lease_us
+        while not phase.failed and (self.world.now_us <= end_us or not phase.is_calm):
+            phase.step()
+        if self.options.slow_transfer and not phase.failed:
+            self.rng = self._root.child("transfer")
+            check_transfer(self, phase)
+        return phase.failures, phase.primary_s
+
+    def _inject_trouble(self, phase: MinorityPhase, trouble: PlannedFault) -> None:
+        self.rng = self._root.child(f"fault {trouble.number}")
+        if description := phase.inject(trouble.kind):
+            self.faults += 1
+            self.trace(f"[{trouble.number}] {description}")
+
+    def _recover_after_last_repair(self) -> list[str]:
+        """Some repairs restart a member."""
+        while self._last_repair_us > self.world.now_us and not self.checker.violations:
+            self.world.run_until(self._last_repair_us, self.checker.violations)
+        return self._recover(self.checker.violations)
 
     def _recover(self, violations: Sequence[str]) -> list[str]:
         """Repairs all faults and waits for recovery. Returns the problems that remain."""

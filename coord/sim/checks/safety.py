@@ -63,6 +63,8 @@ class SafetyChecker:
     _leaders: dict[int, str] = field(default_factory=dict)
     owners: dict[tuple[str, int, int], str] = field(default_factory=dict)
     """(group, slot, term) -> the member and session that it was granted to."""
+    handovers: set[tuple[str, int, int]] = field(default_factory=set)
+    """The (group, slot, term) whose owners were asked to release them."""
     _started_operations: dict[tuple[str, int], str] = field(default_factory=dict)
     """Scheduled operations that were started: (ID, due time) -> node."""
     _sessions: dict[SessionId, int] = field(default_factory=dict)
@@ -243,6 +245,8 @@ class SafetyChecker:
         if index >= len(slots) or not slots[index].owner:
             return
         slot = slots[index]
+        if slot.release:
+            self.handovers.add((group, index, slot.term))
         owner = f"{slot.last_member} (session {slot.owner})"
         if self.owners.setdefault((group, index, slot.term), owner) != owner:
             self.fail(f"term {slot.term} of {group}/{index} has two owners")

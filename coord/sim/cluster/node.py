@@ -121,6 +121,8 @@ class SimNode:
         self.identity = SimIdentity(name, options.nodes, joins=name not in options.nodes)
         self.settings = options.settings
         self.sync_ms = SYNC_MS
+        self.snapshot_padding = b""
+        """Appended to each snapshot, to make it as large as that of a real cluster."""
         self._world = world
         self._network = network
         self._rng = rng
@@ -368,7 +370,8 @@ class SimNode:
 
     def _save(self, capture: SnapshotJob) -> None:
         """Saves a snapshot in the background. After a failure, a later snapshot is tried."""
-        image = StateSnapshot(capture.index, capture.raft_term, encode_state(capture.state))
+        payload = encode_state(capture.state) + self.snapshot_padding
+        image = StateSnapshot(capture.index, capture.raft_term, payload)
 
         def write() -> None:
             try:

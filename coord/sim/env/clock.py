@@ -10,7 +10,7 @@ from coord.core.pauses import HostOffset
 from coord.host_clock import HostClock, PauseMeter
 from coord.ports import MemberMs, NodeMs
 
-Call = Callable[[], None]
+Call = Callable[[], object]
 
 SECOND = 1_000_000
 MS = 1_000

@@ -16,6 +16,8 @@ from coord.store.v1 import peer_pb2
 
 KEEPALIVE_US = SECOND
 """The time until keepalive closes a silent connection."""
+HEADER_BYTES = 70
+"""What IP, TCP and TLS add to a message."""
 
 
 class Host(Protocol):
@@ -98,6 +100,12 @@ class Network:
         self.stale_replies: StaleReplies | None = None
         self.slow_paths: dict[tuple[str, str], float] = {}
         """The longest extra delay in a direction, in ms."""
+        self.path_delays_ms: dict[tuple[str, str], float] = {}
+        """A constant extra delay in a direction."""
+        self.bits_per_s: dict[tuple[str, str], float] = {}
+        """The bandwidth of a link in one direction. A message waits for those before it."""
+        self._sent_us: dict[tuple[str, str], int] = {}
+        """When such a link will have sent all that it has queued."""
         self.lossy_paths: set[tuple[str, str]] = set()
         """The next message of `deliver_unordered` in this direction is lost."""
         self._arrived_us: dict[tuple[str, str], int] = {}
@@ -125,6 +133,8 @@ class Network:
     def heal(self) -> None:
         self._blocked.clear()
         self.slow_paths.clear()
+        self.path_delays_ms.clear()
+        self.bits_per_s.clear()
         self.lossy_paths.clear()
         self.links_changed()
 
@@ -134,10 +144,11 @@ class Network:
         end: str,
         call: Callable[[], None],
         lost: Callable[[], None] = lambda: None,
+        queued_us: int = 0,
     ) -> None:
         """Delivers one message after a delay, in order. Calls `lost` instead if the path is blocked
         now or on arrival."""
-        delay_us = self._draw_delay_us((start, end))
+        delay_us = queued_us + self._draw_delay_us((start, end))
         arrives_us = max(
             self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
         )
@@ -160,7 +171,8 @@ class Network:
 
     def _draw_delay_us(self, path: tuple[str, str]) -> float:
         spread_ms = self.jitter_ms + self.slow_paths.get(path, 0)
-        return (self.delay_ms + self._rng.fraction() * spread_ms) * MS
+        delay_ms = self.delay_ms + self.path_delays_ms.get(path, 0)
+        return (delay_ms + self._rng.fraction() * spread_ms) * MS
 
     # ---- the nodes' links ----
 
@@ -186,7 +198,16 @@ class Network:
             self._world.after(late_us, lambda: arrive() if self.reachable(start, end) else None)
             if self._rng.happens(0.5):
                 return
-        self.deliver(start, end, arrive)
+        self.deliver(start, end, arrive, queued_us=self._enqueue((start, end), envelope))
+
+    def _enqueue(self, path: tuple[str, str], envelope: peer_pb2.Envelope) -> int:
+        """Returns the time until the message's last byte has left."""
+        if path not in self.bits_per_s:
+            return 0
+        now_us, bits = self._world.now_us, 8 * (envelope.ByteSize() + HEADER_BYTES)
+        start_us = max(now_us, self._sent_us.get(path, 0))
+        self._sent_us[path] = start_us + int(bits / self.bits_per_s[path] * SECOND)
+        return self._sent_us[path] - now_us
 
     def linked_us(self, one: NodeName, other: NodeName) -> int:
         """When the current link of two nodes was established; the far future if there is none."""
@@ -229,6 +250,9 @@ class Network:
                     return
                 if first.accepts_peer(second.hello()) and second.accepts_peer(first.hello()):
                     self._links[pair] = number
+                    for path in (pair, pair[::-1]):  # What the last link had queued is gone.
+                        if self._sent_us.pop(path, 0):
+                            self._arrived_us.pop(path, None)
                     self._linked_us[pair] = self._world.now_us
                     first.link_up(second.name)
                     second.link_up(first.name)
