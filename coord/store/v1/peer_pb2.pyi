@@ -48,7 +48,7 @@ class Refusal(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., removed: bool = ...) -> None: ...
 
 class Raft(_message.Message):
-    __slots__ = ("raft_term", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "snapshot_chunk", "since")
+    __slots__ = ("raft_term", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "snapshot_chunk", "since", "disk_grade", "sync_ms")
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     APPEND_REPLY_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +57,8 @@ class Raft(_message.Message):
     TIMEOUT_NOW_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_CHUNK_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    DISK_GRADE_FIELD_NUMBER: _ClassVar[int]
+    SYNC_MS_FIELD_NUMBER: _ClassVar[int]
     raft_term: int
     append: Append
     append_reply: AppendReply
@@ -65,7 +67,9 @@ class Raft(_message.Message):
     timeout_now: TimeoutNow
     snapshot_chunk: SnapshotChunk
     since: int
-    def __init__(self, raft_term: _Optional[int] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., since: _Optional[int] = ...) -> None: ...
+    disk_grade: int
+    sync_ms: int
+    def __init__(self, raft_term: _Optional[int] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., since: _Optional[int] = ..., disk_grade: _Optional[int] = ..., sync_ms: _Optional[int] = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "raft_term", "command")
@@ -342,7 +346,7 @@ class Drill(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., kind: _Optional[str] = ..., duration_ms: _Optional[int] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "waiting_for", "abstaining", "start_index", "wall_ms", "cluster_ms", "clock_periods")
+    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "waiting_for", "abstaining", "start_index", "wall_ms", "cluster_ms", "clock_periods", "disk_grade", "sync_running_ms", "free_inodes", "snapshot_problem")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -391,6 +395,10 @@ class NodeReport(_message.Message):
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_MS_FIELD_NUMBER: _ClassVar[int]
     CLOCK_PERIODS_FIELD_NUMBER: _ClassVar[int]
+    DISK_GRADE_FIELD_NUMBER: _ClassVar[int]
+    SYNC_RUNNING_MS_FIELD_NUMBER: _ClassVar[int]
+    FREE_INODES_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     applied_index: int
@@ -425,7 +433,11 @@ class NodeReport(_message.Message):
     wall_ms: int
     cluster_ms: int
     clock_periods: _containers.RepeatedCompositeFieldContainer[ClockPeriod]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., abstaining: bool = ..., start_index: _Optional[int] = ..., wall_ms: _Optional[int] = ..., cluster_ms: _Optional[int] = ..., clock_periods: _Optional[_Iterable[_Union[ClockPeriod, _Mapping]]] = ...) -> None: ...
+    disk_grade: int
+    sync_running_ms: int
+    free_inodes: int
+    snapshot_problem: str
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., abstaining: bool = ..., start_index: _Optional[int] = ..., wall_ms: _Optional[int] = ..., cluster_ms: _Optional[int] = ..., clock_periods: _Optional[_Iterable[_Union[ClockPeriod, _Mapping]]] = ..., disk_grade: _Optional[int] = ..., sync_running_ms: _Optional[int] = ..., free_inodes: _Optional[int] = ..., snapshot_problem: _Optional[str] = ...) -> None: ...
 
 class ClockPeriod(_message.Message):
     __slots__ = ("first_ms", "last_ms", "trust")
