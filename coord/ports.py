@@ -113,6 +113,10 @@ class Disk(Protocol):
 
     def free_bytes(self) -> int: ...
 
+    def free_inodes(self) -> int | None:
+        """How many more files can be created. None: the file system has no fixed number."""
+        ...
+
     def lock(self) -> None:
         """Locks the directory for this process. Raises StorageError if another process has it."""
         ...

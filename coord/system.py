@@ -4,6 +4,7 @@ Only this module reads clocks or system randomness. Code that takes its ports as
 therefore also run in the simulator.
 """
 
+import errno
 import os
 import random
 import secrets
@@ -156,6 +157,13 @@ class SystemRandomSource:
 LOCK = "lock"
 """The lock file. It contains the PID of the process that holds it, for error messages."""
 
+RESERVE_BYTES = 16 << 20
+"""Space that a node holds back for the time when its file system is full."""
+RESERVE_FREE_MIN = 6 * RESERVE_BYTES
+"""The reserve is taken only from this much free space, so that it does not make a disk low."""
+RESERVE_STEP_BYTES = 64 << 10
+"""The reserve is released in small steps, because another program may take what is left over."""
+
 _fdatasync: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)
 
 
@@ -190,6 +198,9 @@ class SystemDisk:
         self.directory = os.path.abspath(os.fspath(directory))
         self._files: dict[str, int] = {}
         self._lock: int | None = None
+        self._reserve: int | None = None
+        self._reserved_bytes = 0
+        self._reserve_lock = threading.Lock()
         try:
             if not os.path.isdir(self.directory):
                 os.makedirs(self.directory, mode=0o700, exist_ok=True)
@@ -216,7 +227,47 @@ class SystemDisk:
         file = self._open(name, os.O_CREAT)
         rest = memoryview(data)
         while rest:
-            rest = rest[os.write(file, rest) :]
+            try:
+                rest = rest[os.write(file, rest) :]
+            except OSError as error:
+                # Unlike a failed sync, a write without space leaves the file in a known state.
+                full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+                if not full or not self._release_reserve(len(rest)):
+                    raise
+
+    def keep_reserve(self) -> None:
+        """From now on holds back RESERVE_BYTES for appends that find the file system full.
+
+        The space belongs to a file without a name, which ends with the process. There is no reserve
+        on a file system that cannot create one.
+        """
+        with suppress(OSError, AttributeError):
+            flags = os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC
+            self._reserve = os.open(self.directory, flags, 0o600)
+        self._fill_reserve()
+
+    def _fill_reserve(self) -> None:
+        if self._reserve is not None and self._reserved_bytes < RESERVE_BYTES:
+            with self._reserve_lock:
+                if self.free_bytes() < RESERVE_FREE_MIN:
+                    return
+                try:
+                    os.posix_fallocate(self._reserve, 0, RESERVE_BYTES)
+                except OSError:  # A quota, for example. Do not try again at every sync.
+                    os.close(self._reserve)
+                    self._reserve = None
+                else:
+                    self._reserved_bytes = RESERVE_BYTES
+
+    def _release_reserve(self, needed_bytes: int) -> bool:
+        """False if the write needs more than half of what is left: a large snapshot must not take
+        the space of the journal."""
+        with self._reserve_lock:
+            if self._reserve is None or 2 * needed_bytes > self._reserved_bytes:
+                return False
+            self._reserved_bytes = max(0, self._reserved_bytes - needed_bytes - RESERVE_STEP_BYTES)
+            os.ftruncate(self._reserve, self._reserved_bytes)
+            return True
 
     def overwrite(self, name: str, data: bytes) -> None:
         file, done = self._open(name, os.O_CREAT, append=False), 0
@@ -228,6 +279,7 @@ class SystemDisk:
 
     def sync(self, name: str) -> None:
         _fdatasync(self._open(name))
+        self._fill_reserve()
 
     def rename(self, old: str, new: str) -> None:
         os.replace(self._path(old), self._path(new))
@@ -245,6 +297,10 @@ class SystemDisk:
     def free_bytes(self) -> int:
         stats = os.fstatvfs(self._directory)
         return stats.f_bavail * stats.f_frsize
+
+    def free_inodes(self) -> int | None:
+        stats = os.fstatvfs(self._directory)
+        return stats.f_favail if stats.f_files else None
 
     def lock(self) -> None:
         import fcntl  # Not on Windows, where clients run too, but no nodes.
@@ -270,9 +326,8 @@ class SystemDisk:
     def close(self) -> None:
         files = [*self._files.values(), self._directory]
         self._files.clear()
-        if self._lock is not None:
-            files.append(self._lock)
-            self._lock = None
+        files += [file for file in (self._lock, self._reserve) if file is not None]
+        self._lock = self._reserve = None
         self._directory = -1
         for file in files:
             with suppress(OSError):

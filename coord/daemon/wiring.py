@@ -108,6 +108,7 @@ async def start_node(
         stack.callback(disk.close)
         check_quarantine(disk)
         identity = _open_identity(config, node_config.name, disk, rng)
+        disk.keep_reserve()
         bindings = await retry_while_unavailable(lambda: choose_bindings(config, node_config))
         others = [node.name for node in config.nodes if node.name != name]
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
@@ -365,6 +366,7 @@ def _create_reporter(
         report = peer_pb2.NodeReport(
             version=coord_version(),
             free_bytes=disk.free_bytes(),
+            free_inodes=disk.free_inodes(),
             rss_bytes=resident_bytes(),
             zone=node_config.zone,
             api=node_config.api,

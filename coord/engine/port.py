@@ -7,19 +7,23 @@
     send(ready.outbox)                                only now may any other message be sent
     apply(ready.committed)                            and then clients may be answered
 
-`sync` may run in another thread while more input is queued; the next `step` must wait for it. After
-any exception from `step` or `sync` the process must stop, without using the rest of `ready`.
+`sync` may run in another thread while more input is queued; the next `step` must wait for it, and
+`poll_sync` is called meanwhile. After any exception from `step` or `sync` the process must stop,
+without using the rest of `ready`.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import Enum, IntEnum
 from math import inf
 from typing import NamedTuple, Protocol
 
 from coord.core.ids import LogIndex, NodeName
 from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
+
+STALLED_MS = 1000
+"""A node whose sync has run for this long counts as stalled."""
 
 
 class RolledBack(StorageError):
@@ -36,6 +40,18 @@ class RaftRole(Enum):
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
     LEADER = "leader"
+
+
+class DiskGrade(IntEnum):
+    """How well a node's disk suits a leader, best first. The numbers are sent to peers."""
+
+    HEALTHY = 0
+    LOW = 1
+    """Low on space or inodes. Its node still renews leases in time."""
+    RECENTLY_SLOW = 2
+    SLOW = 3
+    FULL = 4
+    """Its node is about to stop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +154,19 @@ class EngineStatus:
     """This node has lost acknowledged entries, and no leader has refilled its log yet."""
     start_index: LogIndex = LogIndex(0)
     """The last index when this engine started; 0 if it abstained then."""
+    disk: DiskGrade = DiskGrade.HEALTHY
+    sync_running_ms: int = 0
+    """How long the unfinished sync of the journal has taken; 0 if there is none."""
+
+    @property
+    def stalled(self) -> bool:
+        """The node waits for its disk and applies nothing, even if the others commit."""
+        return self.sync_running_ms >= STALLED_MS
+
+    @property
+    def is_current(self) -> bool:
+        """The node applies what a majority commits."""
+        return self.quorum and not self.stalled
 
 
 class Engine(Protocol):
@@ -151,9 +180,8 @@ class Engine(Protocol):
     def propose(self, command: bytes) -> int:
         """Queues a command and returns its proposal number; the next step appends or drops it.
 
-        Raises TooMuch if the queue is full, the command too large, or the disk nearly full. For a
-        membership change it raises Conflict if the change is invalid, and Unavailable if it is not
-        possible yet.
+        Raises TooMuch if the queue is full or the command too large. For a membership change it
+        raises Conflict if the change is invalid, and Unavailable if it is not possible yet.
         """
         ...
 
@@ -174,6 +202,21 @@ class Engine(Protocol):
     def step(self) -> Ready: ...
 
     def sync(self) -> None: ...
+
+    @property
+    def poll_ms(self) -> int: ...
+
+    def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
+        """Call it every `poll_ms` until `sync` returns, in the thread that steps. Returns messages
+        to send at once: a leader with a slow disk hands over."""
+        ...
+
+    @property
+    def low_on_space(self) -> bool: ...
+
+    def observe_report(self, peer: NodeName, report: peer_pb2.NodeReport) -> None:
+        """Learns about the peer's disk. Followers exchange no Raft messages."""
+        ...
 
     def due_s(self) -> float:
         """`engine_s` at which the next step is needed even if nothing happens."""
@@ -196,8 +239,8 @@ class Engine(Protocol):
         ...
 
     def transfer_leadership(self, to: NodeName | None = None) -> bool:
-        """Transfers leadership to a peer (any, if `to` is None). Proposals are dropped during the
-        transfer. False: no peer can take over."""
+        """Transfers leadership to a peer (if `to` is None, the one with the best disk). Proposals
+        are dropped during the transfer. False: no peer can take over."""
         ...
 
     def save(self, snapshot: StateSnapshot) -> None:

@@ -4,6 +4,12 @@ from dataclasses import dataclass
 
 from coord.errors import ConfigError
 
+FREE_BYTES_MIN = 64 << 20
+FREE_INODES_MIN = 16
+"""With fewer free inodes a disk counts as low on space. A node needs two for new files."""
+LOW_SPACE_SHARE = 4
+"""A node that is low on space divides by this how much log it keeps."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EngineSettings:
@@ -19,9 +25,8 @@ class EngineSettings:
     tail_bytes: int = 16 << 20
     """The size limit of those entries, since they are also held in memory."""
     max_command_bytes: int = 1 << 20
-    free_bytes_min: int = 64 << 20
-    """Below this much free disk space proposals are rejected. The rest is reserved for entries from
-    other leaders, and for the snapshot that frees space."""
+    free_bytes_min: int = FREE_BYTES_MIN
+    """Below this much free space a disk counts as low; see `DiskGrade`."""
     fsync: bool = True
     """False: a power loss may lose acknowledged entries. For tests and throw-away clusters."""
 

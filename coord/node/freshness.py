@@ -29,12 +29,16 @@ class Freshness:
     waiting_for: tuple[NodeName, ...]
     """At the node's first start: the nodes that have not connected yet."""
     draining: bool
+    stalled_ms: int = 0
+    """How long the node has waited for its disk, if that counts as a stall."""
 
     @property
     def cause(self) -> str:
         """As in the API's `Staleness`; "" if the state is current."""
         if self.waiting_for:
             return "first_start"
+        if self.stalled_ms:
+            return "disk_stalled"
         if not self.quorum:
             return "no_majority"
         return "catching_up" if self.behind > BEHIND_ENTRIES else ""
@@ -47,6 +51,8 @@ class Freshness:
                 return f"first start: waiting for {', '.join(self.waiting_for)} to connect"
             case "no_majority":
                 return f"no contact with a majority of the nodes{_format_since(self.cut_off_ms)}"
+            case "disk_stalled":
+                return f"waiting for a sync of its disk{_format_since(self.stalled_ms)}"
             case "catching_up":
                 return f"catching up: {self.behind} log entries behind"
             case _:
@@ -63,7 +69,7 @@ class Freshness:
                 f"Start them; if they are running, see the nodes' logs"
             )
         else:
-            verb = "is" if self.quorum else "has had"
+            verb = {"no_majority": "has had", "disk_stalled": "has been"}.get(self.cause, "is")
             message = (
                 f"node {self.node} {verb} {self.stale_reason}. Its state may be stale: primaries "
                 f"may have stopped or changed"
@@ -88,6 +94,7 @@ def measure_freshness(coordinator: Coordinator) -> Freshness:
         behind=max(0, newest - applied),
         waiting_for=coordinator.waiting_for,
         draining=coordinator.draining,
+        stalled_ms=status.sync_running_ms if status.stalled else 0,
     )
 
 

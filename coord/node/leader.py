@@ -14,7 +14,10 @@ from enum import IntEnum
 from coord.core.commands import (
     Barrier,
     Command,
+    Configure,
     Found,
+    PutAppointment,
+    PutGroup,
     RaiseLevel,
     Renew,
     SetPause,
@@ -55,7 +58,7 @@ COLLECT_MS = 100
 deadline sends them as soon as it knows the leader."""
 RETRY_MS = 500
 """Commands that a new leader depends on are proposed again at this interval. The first attempt is
-dropped if the disk is too full or a leadership transfer is in progress."""
+dropped if a leadership transfer is in progress."""
 LEVEL_WAIT_MS = 3000
 """How long the leader of a cluster without sessions waits for the feature level that a configured
 group needs, so that the group exists when the first member joins."""
@@ -63,6 +66,9 @@ EARLY_MAX = 1000
 """Heartbeat batches kept while a new leader catches up: a few seconds' worth from each node."""
 RENEW_MAX = 20_000
 """Heartbeats in one entry: 200 KB, well below the engine's limit of 1 MiB."""
+NEED_SPACE = (PutGroup, Configure, PutAppointment)
+"""The requests that a leader refuses when its disk is low on space. They add to the state and can
+wait. All others keep or move primaries, remove something, or help to repair the cluster."""
 
 Origin = NodeName | None
 """The node that sent a request; None: this node."""
@@ -462,6 +468,8 @@ class Leader:
             origin, request_id, data = self._requests.popleft()
             try:
                 command = decode_command(data)
+                if isinstance(command, NEED_SPACE):
+                    self._check_space(view.state, request_id)
                 if isinstance(command, Transfer) and not command.grants:
                     command = self.planner.complete(view, command)
                     self._record_decision(command, now_ms)
@@ -476,6 +484,14 @@ class Leader:
                 self.declined.append((origin, request_id, invalid))
             except CoordError as error:
                 self.declined.append((origin, request_id, error))
+
+    def _check_space(self, state: State, request_id: str) -> None:
+        """A request that was applied before passes, so that its sender learns the outcome."""
+        if self._engine.low_on_space and request_id not in state.requests:
+            raise TooMuch(
+                "the leader's disk is nearly full, and its last space is kept for leases and "
+                "failovers: free space on the nodes that `coordctl status` names, then try again"
+            )
 
     def _record_decision(self, command: Command, now_ms: int) -> None:
         if isinstance(command, Transfer):

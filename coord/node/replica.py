@@ -20,6 +20,7 @@ from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
 from coord.core.state import Group, Outcome, Settings, State
 from coord.engine.port import Engine, Entry, Ready, StateSnapshot
+from coord.engine.settings import LOW_SPACE_SHARE
 from coord.errors import (
     BrokenInvariant,
     ConfigError,
@@ -40,6 +41,8 @@ from coord.wire.states import decode_state
 SNAPSHOT_BYTES = 16 << 20
 """This much log triggers a snapshot, however few entries it has. With 100,000 members each entry
 holds thousands of heartbeats, and a starting node must apply them all (1-2 s for 16 MiB)."""
+SNAPSHOT_RETRY_MS, SNAPSHOT_RETRY_MAX_MS = 1000, 60_000
+"""The delay after a failed snapshot, which doubles with each further failure."""
 CHECKPOINT_TOKEN = 1 << 61
 """The barrier token that marks a checkpoint (see `state_check`): above every Raft term, and below
 the tokens of reads."""
@@ -111,6 +114,10 @@ class Replica:
         self._saving = False
         self._applied_bytes = 0
         """Bytes of log applied since the last snapshot."""
+        self.snapshot_problem = ""
+        """Why the latest snapshot could not be written."""
+        self._snapshot_retry_ms: int | None = None
+        self._snapshot_delay_ms = SNAPSHOT_RETRY_MS
         self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
         """For each unapplied entry: its Raft term, and when it reached this node's log."""
         self._heartbeats = HeartbeatBuffer()
@@ -165,6 +172,7 @@ class Replica:
         message = envelope.talk
         if message.HasField("node_report"):
             self.leader.peer_levels[peer] = message.node_report.feature_level
+            self._engine.observe_report(peer, message.node_report)
             leads = message.node_report.role == "leader" and self.leader.phase is Phase.FOLLOWING
             self.cluster_clock.receive(peer, message.node_report, from_leader=leads)
         batched = message.HasField("beats") and self.leader.try_add_heartbeats(
@@ -254,9 +262,7 @@ class Replica:
             self._leaderless_ms = None
         if leadership.in_contact and self.cluster_clock.is_update_due:
             self.cluster_clock.update(self._voters())
-        if leadership.leader != self._leader_name:
-            self._leader_name = leadership.leader
-            self._requeue_heartbeats(now_ms)
+        self._follow(leadership.leader, now_ms)
         for peer in self.leader.update_phase(leadership, self.state, now_ms):
             self._send(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=leadership.raft_term)))
         peer_messages = self._read_inbox(now_ms) if self._inbox else []
@@ -273,6 +279,11 @@ class Replica:
                 self._appended[index] = (raft_term, appended_ms)
         self._peer_messages = peer_messages
         return ready
+
+    def _follow(self, leader: NodeName | None, now_ms: int) -> None:
+        if leader != self._leader_name:
+            self._leader_name = leader
+            self._requeue_heartbeats(now_ms)
 
     def _voters(self) -> set[NodeName]:
         if self.state.roster.epoch:
@@ -356,6 +367,18 @@ class Replica:
 
     def _send(self, peer: NodeName, message: peer_pb2.Talk) -> None:
         self._outbox.append((peer, peer_pb2.Envelope(talk=message)))
+
+    def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Envelope]]:
+        """See `Engine.poll_sync`. A follower also forwards its members' heartbeats, so that they
+        wait for the slow disk only once, on their way back."""
+        messages = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in self._engine.poll_sync()]
+        leadership, now_ms = self._engine.leadership(), self._now_ms()
+        if leadership.leader not in (None, self.name) and not self._engine.status().stalled:
+            self._follow(leadership.leader, now_ms)
+            self._forward(now_ms)
+            messages += self._outbox
+            self._outbox = []
+        return messages
 
     def finish(self, ready: Ready) -> Effects:
         """Applies the committed entries. Call it only when all of `ready` is on disk."""
@@ -474,21 +497,29 @@ class Replica:
     # ---- snapshots ----
 
     def _start_snapshot(self, last: Entry) -> SnapshotJob | None:
-        many = last.index - self.snapshot_index >= self.snapshot_every
-        if not many and self._applied_bytes < SNAPSHOT_BYTES:
+        if self._snapshot_retry_ms is not None:
+            due = self._now_ms() >= self._snapshot_retry_ms
+        else:
+            share = LOW_SPACE_SHARE if self._engine.low_on_space else 1
+            many = last.index - self.snapshot_index >= self.snapshot_every
+            due = many or self._applied_bytes >= SNAPSHOT_BYTES // share
+        if not due:
             return None
         self._saving, self._applied_bytes = True, 0
         return SnapshotJob(last.index, last.raft_term, self.state.copy())
 
     def snapshot_saved(self, index: LogIndex) -> None:
         """The snapshot is on disk, so the log before it may be compacted."""
-        self._saving = False
+        self._saving, self.snapshot_problem = False, ""
+        self._snapshot_retry_ms, self._snapshot_delay_ms = None, SNAPSHOT_RETRY_MS
         self.snapshot_index = index
         self._engine.compact(index)
 
-    def snapshot_failed(self) -> None:
-        """The snapshot could not be written. A later step starts another one."""
-        self._saving = False
+    def snapshot_failed(self, why: str = "") -> None:
+        """The snapshot could not be written. Another one starts after a delay."""
+        self._saving, self.snapshot_problem = False, why
+        self._snapshot_retry_ms = self._now_ms() + self._snapshot_delay_ms
+        self._snapshot_delay_ms = min(2 * self._snapshot_delay_ms, SNAPSHOT_RETRY_MAX_MS)
 
     # ---- time ----
 

@@ -101,7 +101,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             # here. A node that has just started may also not have applied the group's creation yet,
             # and must not report it as missing.
             await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
-        elif not self._coordinator.status().quorum:
+        elif not self._coordinator.status().is_current:
             # This node's state may be outdated. The wait covers an election.
             await self._coordinator.read_barrier(
                 timeout_ms=handler_timeout_ms(context, ISOLATED_MS)

@@ -145,7 +145,7 @@ class WatchHub:
         while True:
             await asyncio.sleep(MONITOR_MS / 1000)
             quiet_ms += MONITOR_MS
-            if not self._watchers or self._coordinator.status().quorum:
+            if not self._watchers or self._coordinator.status().is_current:
                 isolated_ms = 0
             else:
                 isolated_ms += MONITOR_MS

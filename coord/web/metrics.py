@@ -56,7 +56,11 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_commit_index": ("Index of the last log entry known to be committed.", ()),
     "coord_journal_bytes": ("Size of the journal on disk.", ()),
     "coord_disk_free_bytes": ("Free space on the journal's file system.", ()),
+    "coord_disk_free_inodes": ("Free inodes there, if the file system has a fixed number.", ()),
+    "coord_disk_grade": ("0: healthy, 1: low on space, 2: recently slow, 3: slow, 4: full.", ()),
     "coord_fsync_seconds": ("Duration of the journal's last sync: two fdatasync calls.", ()),
+    "coord_fsync_running_seconds": ("Duration so far of the unfinished sync, or 0.", ()),
+    "coord_snapshot_failed": ("1 if the latest snapshot could not be written, else 0.", ()),
     "coord_round_trip_seconds": ("Largest round-trip time to a peer, measured by the kernel.", ()),
     "coord_log_lines_dropped_total": ("Log lines dropped because output blocked or failed.", ()),
     "coord_stalls": ("Number of times this node stalled in the last ten minutes.", ()),
@@ -374,9 +378,14 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
     yield "coord_journal_bytes", (), status.journal_bytes
     yield "coord_log_lines_dropped_total", (), stderr.queue.dropped
     yield "coord_fsync_seconds", (), status.sync_ms / 1000
+    yield "coord_fsync_running_seconds", (), status.sync_running_ms / 1000
+    yield "coord_disk_grade", (), int(status.disk)
     for report in coordinator.nodes():
         if report.node == coordinator.name:
             yield "coord_disk_free_bytes", (), report.free_bytes
+            if report.HasField("free_inodes"):
+                yield "coord_disk_free_inodes", (), report.free_inodes
+            yield "coord_snapshot_failed", (), bool(report.snapshot_problem)
             yield "coord_round_trip_seconds", (), report.round_trip_ms / 1000
             yield "coord_stalls", (), report.stalls
             yield "coord_worst_stall_seconds", (), report.worst_stall_ms / 1000

@@ -16,6 +16,7 @@ NO_LEADER_WARNING = "no leader answers"
 STALE_SUMMARIES = {
     "first_start": "first start",
     "no_majority": "no majority",
+    "disk_stalled": "disk stalled",
     "catching_up": "catching up",
     "no_leader": "no leader",
 }

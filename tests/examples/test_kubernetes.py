@@ -17,7 +17,7 @@ import yaml
 from coord.config import load
 from coord.daemon.local import LocalCluster, spawn
 from coord.limits.sockets import ALL_INTERFACES
-from coord.server.admin.warnings import FREE_BYTES_MIN
+from coord.node.disk_warnings import FREE_BYTES_WARNING
 
 EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"
 OLDEST = "1.29"
@@ -70,7 +70,7 @@ def test_node_names_and_addresses_match_the_pods(tmp_path: Path) -> None:
 def test_a_new_volume_is_well_above_the_free_space_warning() -> None:
     [claim] = of_kind("coord.yaml", "StatefulSet")["spec"]["volumeClaimTemplates"]
     size = int(claim["spec"]["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
-    assert size >= 3 * FREE_BYTES_MIN
+    assert size >= 3 * FREE_BYTES_WARNING
 
 
 def test_nodes_listen_on_the_loopback_that_port_forwarding_uses(tmp_path: Path) -> None:

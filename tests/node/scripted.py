@@ -14,7 +14,8 @@ RAFT_TERM = 7
 
 
 class ScriptedEngine:
-    has_input = False
+    has_input = low_on_space = False
+    poll_ms = 50
 
     def __init__(self):
         self.role = Leadership(False, None, RAFT_TERM, 0)
@@ -45,6 +46,12 @@ class ScriptedEngine:
     def step(self):
         ready, self.ready = self.ready, Ready()
         return ready
+
+    def poll_sync(self):
+        return []
+
+    def observe_report(self, peer, report):
+        pass
 
     def due_s(self):
         return self.due

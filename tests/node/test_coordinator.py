@@ -172,6 +172,7 @@ async def test_the_log_is_compacted_only_after_a_snapshot_was_written(node, capl
     node.engine.save = save = Mock(side_effect=[StorageError("full"), None])
     await node.apply(NOTE)
     await until(lambda: "could not be written" in caplog.text)
+    node.replica._snapshot_retry_ms = 0
     await node.apply(OPEN)
     await until(lambda: node.replica.snapshot_index == 5)
     [snapshot] = save.call_args.args

@@ -175,7 +175,8 @@ def test_a_recent_checkpoint_yields_the_state_at_its_entry(node, age):
     assert (checkpoint and checkpoint.applied) == (5 if age == CHECKPOINT_MAX_AGE else None)
 
 
-def test_one_snapshot_is_written_at_a_time_and_the_log_is_compacted_only_after_it():
+def test_one_snapshot_is_written_at_a_time_and_the_log_is_compacted_only_after_it(monkeypatch):
+    monkeypatch.setattr(module, "SNAPSHOT_RETRY_MS", 0)
     node = Node(snapshot_every=2)
     assert node.commit(NOTE).snapshot_job is None
     job = node.commit(NOTE).snapshot_job
@@ -192,7 +193,7 @@ def test_the_bytes_since_the_last_snapshot_trigger_the_next(node, monkeypatch):
     for size in (2 * len(ENCODED), len(ENCODED) + 1):
         monkeypatch.setattr(module, "SNAPSHOT_BYTES", size)
         assert [bool(node.commit(NOTE).snapshot_job) for _ in range(2)] == [False, True]
-        node.replica.snapshot_failed()
+        node.replica.snapshot_saved(node.replica.state.applied)
 
 
 # ---- a follower ----

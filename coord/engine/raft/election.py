@@ -16,6 +16,9 @@ the vote would split and the next attempt would cost a whole timeout. So the nod
 log, or with equal logs the lower name, has priority: it briefly rejects the others, and they yield
 to it.
 
+A node with a worse disk than another voter's lets its election timer expire once more before it
+asks for pre-votes. So it wins only if the better node cannot.
+
 A node whose journal has lost acknowledged entries abstains: it neither campaigns nor grants
 pre-votes or votes. Otherwise it could help to elect a leader that lacks a committed entry.
 """
@@ -70,6 +73,7 @@ class Elections:
     """Decides when this node campaigns, and answers the vote requests of others."""
 
     core: RaftCore
+    has_better_candidate: Callable[[], bool]
 
     def __init__(
         self,
@@ -109,6 +113,8 @@ class Elections:
         """Campaign with the next tick: the pre-vote succeeded, or the leader sent TimeoutNow."""
         self._is_transferee = False
         """The leader is transferring leadership to this node."""
+        self._deferred = False
+        """Since the last contact with a leader, this node has given a better one its turn."""
 
     # ---- leader liveness ----
 
@@ -116,7 +122,7 @@ class Elections:
         """A message from the leader arrived."""
         self._leader_contact_s = self._clock.engine_s()
         self._backoff.expect(leader, self._leader_contact_s)
-        self._leader_disconnected = False
+        self._leader_disconnected = self._deferred = False
         self._rejected.clear()
         self._cancel_campaign()
 
@@ -169,6 +175,7 @@ class Elections:
         """Starts a pre-vote when the election timer expires. The library would raise its term at
         that point, so it sees an expired timer only after a successful pre-vote."""
         if self.core.is_leader():
+            self._deferred = False
             return
         if not self.may_campaign:
             self.core.reset_election_timer()
@@ -177,10 +184,21 @@ class Elections:
             self._retry_rejected()
         others = self._membership.voters
         if not self._should_campaign and self._clock.engine_s() >= self.core.election_due_s():
-            self.core.reset_election_timer()
-            self._start_pre_vote()
+            self._on_timeout()
         if self._should_campaign and (not others or any(map(self.core.is_connected, others))):
             self.core.campaign()
+
+    def _on_timeout(self) -> None:
+        if self._deferred or not self.has_better_candidate():
+            self.core.reset_election_timer()
+            self._start_pre_vote()
+        else:
+            # Until the other node's timer has certainly expired, and it has had its replies.
+            self._deferred = True
+            overdue_s = min(
+                self._clock.engine_s() - self.core.election_due_s(), self._election_min_s
+            )
+            self.core.delay_election(overdue_s + self._election_max_s - 0.75 * self._election_min_s)
 
     def after_tick(self) -> None:
         self._should_campaign = self._is_transferee = False

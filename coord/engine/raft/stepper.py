@@ -2,22 +2,37 @@
 
 Three things happen between or beside the steps: inputs are queued, one thread syncs the journal,
 and another saves snapshots. None of them touches the data that a step works on.
+
+No step runs during a sync, however long it takes. Meanwhile a follower still shows the leader that
+it is alive, and a leader can hand over. Neither says anything about the contents of the disk.
 """
 
+import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from dataclasses import replace
 from math import inf
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import EngineStatus, Leadership, LogTail, Ready, StateSnapshot
+from coord.engine.port import (
+    DiskGrade,
+    EngineStatus,
+    Leadership,
+    LogTail,
+    RaftRole,
+    Ready,
+    StateSnapshot,
+)
 from coord.engine.raft.core import RaftCore
+from coord.engine.raft.disk_health import DiskHealth
+from coord.engine.raft.handover import Handover
 from coord.engine.raft.membership import Membership
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot
 from coord.engine.raft.validation import LogEntry, entry_at, reconcile
-from coord.engine.settings import EngineSettings
+from coord.engine.settings import LOW_SPACE_SHARE, EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.engine.stored_log import tail_of
@@ -25,6 +40,8 @@ from coord.errors import BrokenInvariant, TooMuch
 from coord.ports import Clock, Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
+
+log = logging.getLogger("coord.engine")
 
 PROPOSALS_MAX = 10_000
 """Proposals queued for one step. A step takes a few ms, so a longer queue means a hung node."""
@@ -34,6 +51,8 @@ INBOX_MAX = 50_000
 """Messages queued for one step. More are dropped, which Raft tolerates."""
 INBOX_BYTES_MAX = 64 << 20
 """The same limit in bytes: eight times what a leader may have in flight."""
+SYNC_WAIT_MS = 5000
+"""For this long a node that waits for its disk counts as part of a majority."""
 
 
 class _CurrentEngine(threading.local):
@@ -66,14 +85,16 @@ class Stepper(ABC):
         self._replicator = Replicator(
             Membership(name, initial_nodes), name, self._journal, settings, clock
         )
+        self._health = DiskHealth(settings, clock, disk)
+        self._handover = Handover(self._replicator, self._health, settings, clock)
+        self._replicator.elections.has_better_candidate = self._handover.has_better_candidate
+        self._unsynced_outbox: Sequence[tuple[NodeName, peer_pb2.Raft]] = ()
         self._linked: set[NodeName] = set()
         self._inbox: list[tuple[NodeName, peer_pb2.Raft | bool]] = []
         self._inbox_bytes = 0
         self._proposals: list[tuple[int, bytes]] = []
         self._proposed = 0
         self._compact_to = 0
-        self._disk_full = False
-        self._space_due_s = -inf
         self._must_sync = False
         self._synced = (0, 0)
         """The term and the last index that are known to be on disk."""
@@ -131,11 +152,6 @@ class Stepper(ABC):
             )
         if len(self._proposals) >= PROPOSALS_MAX:
             raise TooMuch(f"{PROPOSALS_MAX} commands are already queued: try again later")
-        if self._disk_full:
-            raise TooMuch(
-                f"less than {self._settings.free_bytes_min} bytes are free on this node's disk: "
-                "free some space, then try again"
-            )
         roster = peek_roster(command)
         if roster is not None and command != self._replicator.membership.command:
             error = self._replicator.check_change(roster)
@@ -148,17 +164,41 @@ class Stepper(ABC):
     def receive(self, peer: NodeName, message: peer_pb2.Raft) -> peer_pb2.Raft | None:
         if not self._is_known(peer) or len(self._inbox) >= INBOX_MAX:
             return None
+        self._handover.observe(peer, message)
         # The fast path must not overtake queued input or acknowledge unsynced state.
         if not (self._inbox or self._must_sync or self._failure) and self._leadership.raft_term:
             with _EngineContext(self):
                 handled, reply = self._replicator.try_fast_path(peer, message)
             if handled:
-                return reply
+                return None if reply is None else self._add_grade(reply)
         size = message.ByteSize()
         if self._inbox_bytes + size <= INBOX_BYTES_MAX:
             self._inbox_bytes += size
             self._inbox.append((peer, message))
+            if self._must_sync and message.HasField("append"):
+                return self._reply_during_sync(peer, message)
         return None
+
+    def _reply_during_sync(self, peer: NodeName, message: peer_pb2.Raft) -> peer_pb2.Raft | None:
+        """A reply that acknowledges nothing. Without it, a leader whose majority includes a slow
+        disk would step down, although its entries commit."""
+        running_ms, raft_term = self._health.running_ms, message.raft_term
+        if running_ms < self._settings.append_period_ms or raft_term < self._leadership.raft_term:
+            return None
+        self._leadership = Leadership(False, peer, raft_term, LogIndex(0), True)
+        if running_ms >= SYNC_WAIT_MS:
+            return None
+        reply = peer_pb2.AppendReply(sequence=message.append.sequence)
+        since = self._replicator.since
+        return self._add_grade(peer_pb2.Raft(raft_term=raft_term, since=since, append_reply=reply))
+
+    def _add_grade(self, message: peer_pb2.Raft) -> peer_pb2.Raft:
+        if grade := self._health.grade:
+            message.disk_grade, message.sync_ms = grade, round(self._health.sync_ms)
+        return message
+
+    def observe_report(self, peer: NodeName, report: peer_pb2.NodeReport) -> None:
+        self._handover.observe_report(peer, report)
 
     @property
     def has_input(self) -> bool:
@@ -172,6 +212,7 @@ class Stepper(ABC):
         if self._is_known(peer):
             self._inbox.append((peer, False))
         self._linked.discard(peer)
+        self._handover.peers.pop(peer, None)
 
     def _is_known(self, peer: NodeName) -> bool:
         """In this node's configuration, or accepted by the transport for a newer one (D10)."""
@@ -194,15 +235,22 @@ class Stepper(ABC):
                     replicator.on_connection(peer, item)
                 else:
                     replicator.receive(peer, item)
+            self._health.check_space()
+            self._hand_over()
             replicator.advance(proposals)
             self._compact()
-            self._check_free_space()
             ready, replicator.ready = replicator.ready, Ready()
+            if self._health.grade:
+                for _, message in ready.outbox:
+                    self._add_grade(message)
             ready.must_sync = self._journal.dirty or replicator.installed is not None
             self._must_sync = ready.must_sync
             core = replicator.core
             if ready.must_sync and replicator.installed is None:
                 self._release_appends_early(core, ready)
+            if ready.must_sync:
+                self._unsynced_outbox = ready.outbox
+                self._health.begin_sync()
             leads, leader = core.is_leader(), core.leader()
             elections = replicator.elections
             in_contact = leads or (leader is not None and elections.has_leader_contact())
@@ -237,16 +285,40 @@ class Stepper(ABC):
             self._journal.since = self._replicator.since
             self._journal.sync()
             self._synced = (self._replicator.core.term(), self._journal[-1][1])
-            self._must_sync = False
+            self._health.end_sync()
+            for _, message in self._unsynced_outbox:
+                self._add_grade(message)
+            self._unsynced_outbox, self._must_sync = (), False
 
-    def _check_free_space(self) -> None:
-        now_s = self._clock.engine_s()
-        if now_s >= self._space_due_s:
-            self._space_due_s = now_s + 1.0
-            self._disk_full = self._disk.free_bytes() < self._settings.free_bytes_min
-            if self._disk_full:
-                # A leader without disk space accepts no proposals. A peer may have space.
-                self._replicator.transfer_leadership(None)
+    @property
+    def poll_ms(self) -> int:
+        return self._settings.append_period_ms
+
+    def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
+        self._health.poll()
+        successor = self._hand_over() if self._leadership.is_leader else None
+        last = (self._leadership.raft_term, self._journal[-1][1])
+        if successor is None or self._handover.peers[successor].acked != last:
+            return []
+        message = peer_pb2.Raft(
+            raft_term=last[0], since=self._replicator.since, timeout_now=peer_pb2.TimeoutNow()
+        )
+        return [(successor, self._add_grade(message))]
+
+    def _hand_over(self) -> NodeName | None:
+        """Starts a leadership transfer if a peer has a better disk, and returns that peer."""
+        successor = self._handover.choose_successor()
+        if successor is not None:
+            self._replicator.transfer_leadership(successor)
+            log.warning(
+                "handing leadership to a node with a better disk",
+                extra={"peer": successor, "disk": self._health.grade.name.lower()},
+            )
+        return successor
+
+    @property
+    def low_on_space(self) -> bool:
+        return self._health.space is not DiskGrade.HEALTHY
 
     def due_s(self) -> float:
         now_s = self._clock.engine_s()
@@ -256,6 +328,7 @@ class Stepper(ABC):
 
     def limit_backoff(self, lease_ms: int | None) -> None:
         self._replicator.backoff.limit_for_lease(lease_ms)
+        self._handover.lease_ms = lease_ms
 
     def leadership(self) -> Leadership:
         return self._leadership
@@ -267,13 +340,50 @@ class Stepper(ABC):
         return membership.roster, LogIndex(membership.index)
 
     def status(self) -> EngineStatus:
-        return self._replicator.status()
+        status, grade = self._replicator.status(), self._health.grade
+        running_ms = int(self._health.running_ms)
+        if status.quorum and not grade and not running_ms:
+            return status
+        view = self._leadership
+        if self._must_sync and view.leader is not None and not view.is_leader:
+            # It may have heard from a new leader during the sync.
+            status = replace(
+                status, role=RaftRole.FOLLOWER, leader=view.leader, raft_term=view.raft_term
+            )
+        quorum = status.quorum or self._majority_waits_for_disk(status)
+        return replace(status, quorum=quorum, disk=grade, sync_running_ms=running_ms)
+
+    def _majority_waits_for_disk(self, status: EngineStatus) -> bool:
+        """A node reads no message during its sync, and a leader sends none. So the usual timeouts
+        would report a lost majority while entries still commit."""
+        now_s, membership = self._clock.engine_s(), self._replicator.membership
+        if status.role is RaftRole.LEADER:
+            wait_ms = self._settings.election_min_ms + min(2 * self._health.sync_ms, SYNC_WAIT_MS)
+            answering = [
+                peer
+                for peer in status.peers
+                if peer.name in membership.voters and peer.name in self._linked
+                if now_s - peer.last_contact_s < wait_ms / 1000
+            ]
+            return len(answering) + 1 >= membership.quorum
+        leader = self._handover.peers.get(status.leader) if status.leader else None
+        if leader is None or not (leader.sync_ms or self._must_sync or self._inbox):
+            return False
+        wait_ms = self._settings.election_max_ms + min(2 * leader.sync_ms, SYNC_WAIT_MS)
+        return now_s - leader.led_s < wait_ms / 1000
 
     def log_tail(self, after: LogIndex) -> LogTail:
         return tail_of(self._journal, after)
 
     def transfer_leadership(self, to: NodeName | None = None) -> bool:
-        return self._replicator.transfer_leadership(to)
+        if to is not None:
+            return self._replicator.transfer_leadership(to)
+        grade_of, match_index = self._handover.grade_of, self._replicator.core.match_index
+        peers = sorted(
+            self._replicator.membership.voters,
+            key=lambda peer: (-grade_of(peer), match_index(peer), peer),
+        )
+        return any(map(self._replicator.transfer_leadership, reversed(peers)))
 
     # ---- snapshots ----
 
@@ -321,7 +431,7 @@ class Stepper(ABC):
         # The library always needs the entry before the snapshot's last one.
         position = covered - 1 - self._journal[0][1]
         last = position - self._settings.tail_kept + 1
-        bytes_left = self._settings.tail_bytes
+        bytes_left = self._settings.tail_bytes // (LOW_SPACE_SHARE if self.low_on_space else 1)
         while position > max(0, last) and bytes_left > 0:
             position -= 1
             bytes_left -= len(self._journal[position][0])

@@ -233,7 +233,7 @@ class Journal:
 
     def _write(self, body: bytes) -> None:
         last = self._segments[-1] if self._segments else None
-        if last is None or self._roll or last.size >= SEGMENT_BYTES:
+        if last is None or self._roll or self._is_complete(last):
             self._begin_segment(last, body)
         else:
             self._last_crc = self._append(last, body)
@@ -242,6 +242,13 @@ class Journal:
         self._durable = self._state()
         self._segments[-1].last_index = self._next - 1 if self._next != NO_INDEX else NO_INDEX
         self._remove_segments()
+
+    def _is_complete(self, segment: Segment) -> bool:
+        """While no file can be created, the last segment keeps growing."""
+        if segment.size < SEGMENT_BYTES:
+            return False
+        inodes = self._disk.free_inodes()
+        return inodes is None or inodes > 1  # A snapshot may take one at any moment.
 
     def _write_record(self) -> None:
         """Without fsync nothing is known to be durable, so there is no record."""

@@ -9,6 +9,7 @@ the journal, and a node without them would vote and reply as if they had never e
 """
 
 import struct
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -88,9 +89,11 @@ class SnapshotStore:
             self._disk.rename(NEW, NAME)
             self._disk.sync_names()
         except OSError as error:
+            with suppress(OSError):
+                self._disk.remove(NEW)  # It may hold the last free space, which the journal needs.
             raise StorageError(
                 f"the snapshot at entry {snapshot.index} cannot be written: {error}. The previous "
-                "one is intact. Check the disk's health and free space, then start the node again",
+                "one is intact. Check the disk's health and free space",
                 file=NEW,
             ) from error
 

@@ -8,6 +8,7 @@ from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
 from coord.node.cluster_clock import clock_offset_ms
+from coord.node.disk_warnings import disk_warnings
 from coord.node.port import Coordinator
 from coord.node.state_check import divergences, explain
 from coord.server.admin.certificates import expiry_to_proto
@@ -70,7 +71,8 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         lag=newest_index - report.applied_index,
         journal_bytes=report.journal_bytes,
         free_bytes=report.free_bytes,
-        sync=duration_to_proto(report.sync_ms),
+        sync=duration_to_proto(max(report.sync_ms, report.sync_running_ms)),
+        disk_warnings=disk_warnings(report).values(),
         stalls=report.stalls,
         worst_stall=duration_to_proto(report.worst_stall_ms),
         streams=report.streams,

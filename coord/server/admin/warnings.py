@@ -21,7 +21,6 @@ from coord.wire.api import duration_from_proto
 
 LAG_MAX: Final = 1_000
 """In log entries. A healthy node is only a few behind."""
-FREE_BYTES_MIN: Final = 1 << 30
 STALL_MS: Final = 1_000
 """A node whose event loop stalled for this long may have delayed a failover."""
 UNREGISTERED_MAX: Final = 4
@@ -197,8 +196,7 @@ def cluster_warnings(
             )
         if node.lag > LAG_MAX:
             warnings.append(f"node {node.name} is {node.lag} entries behind")
-        if 0 < node.free_bytes < FREE_BYTES_MIN:
-            warnings.append(f"node {node.name} has {node.free_bytes >> 20} MiB of disk left")
+        warnings += node.disk_warnings
         if duration_from_proto(node.worst_stall) > STALL_MS:
             warnings.append(
                 f"node {node.name} stalled recently, for up to "

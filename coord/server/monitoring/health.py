@@ -1,8 +1,8 @@
 """The standard gRPC health service (grpc.health.v1). A service name reports SERVING when:
 
     "" and each API service    the node serves calls and is not stopping
-    "coord.quorum"             the node is in contact with a majority
-    "coord.leader"             the node is the Raft leader, and in contact with a majority
+    "coord.quorum"             the node is in contact with a majority, and its disk is not stalled
+    "coord.leader"             the same, and the node is the Raft leader
 
 The status is computed from the node's current state for each request, so it cannot go stale.
 """
@@ -39,9 +39,9 @@ class HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]
         if service in ("", *SERVICES):
             serving = not node.draining
         elif service == "coord.quorum":
-            serving = node.status().quorum
+            serving = node.status().is_current
         elif service == "coord.leader":
-            serving = node.leading and node.status().quorum
+            serving = node.leading and node.status().is_current
         else:
             return Status.SERVICE_UNKNOWN
         return Status.SERVING if serving else Status.NOT_SERVING

@@ -302,13 +302,24 @@ class SimNode:
                 self._finish(ready)
                 return
             self._busy = True
+            finished = False
+
+            def poll() -> None:
+                if not finished:
+                    for peer, envelope in self.replica.poll_sync():
+                        self._network.send(self.name, peer, envelope)
+                    self._later(self.engine.poll_ms, poll)
 
             def synced() -> None:
-                self._busy = False
+                nonlocal finished
+                self._busy, finished = False, True
                 self.engine.sync()
                 self._finish(ready)
 
-            self._later(self.sync_ms * self._rng.between(0.5, 1.5), synced)
+            sync_ms = self.sync_ms * self._rng.between(0.5, 1.5)
+            self._later(sync_ms, synced)
+            if sync_ms > self.engine.poll_ms:
+                self._later(self.engine.poll_ms, poll)
 
     def _later(self, delay_ms: float, call: Callable[[], None]) -> None:
         """Runs `call` in this process after a delay, unless the process has exited."""

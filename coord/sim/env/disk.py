@@ -128,6 +128,9 @@ class MemoryDisk:
     def free_bytes(self) -> int:
         return max(0, self.capacity_bytes - sum(len(file.data) for file in self._names.values()))
 
+    def free_inodes(self) -> int | None:
+        return None
+
     def lock(self) -> None:
         if self.in_use:
             raise StorageError("the data directory is in use by another process")

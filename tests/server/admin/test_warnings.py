@@ -124,7 +124,8 @@ def test_a_drill_is_overdue_until_one_has_passed(node: Any) -> None:
 
 def test_node_problems_have_warnings() -> None:
     healthy = types_pb2.Node(name="n1", role="leader", free_bytes=1 << 40)
-    behind = types_pb2.Node(name="n2", role="follower", lag=5000, free_bytes=1 << 20, stalls=2)
+    behind = types_pb2.Node(name="n2", role="follower", lag=5000, stalls=2)
+    behind.disk_warnings.append("node n2 has 1 MiB of disk left")
     behind.worst_stall.FromMilliseconds(4000)
     assert cluster_warnings([healthy], quorum=True) == []
     assert cluster_warnings([healthy, behind], quorum=False) == [

@@ -1,0 +1,46 @@
+"""Describes the problems of a node's disk, in the same words for the log and for status."""
+
+from coord.engine.port import STALLED_MS, DiskGrade
+from coord.engine.settings import FREE_BYTES_MIN, FREE_INODES_MIN
+from coord.store.v1 import peer_pb2
+
+FREE_BYTES_WARNING = 1 << 30
+FREE_INODES_WARNING = 1000
+
+_LOW = (
+    "it leads only if no node is better, and then refuses new groups, settings and scheduled "
+    "operations. It stops when its journal cannot grow"
+)
+
+
+def disk_warnings(report: peer_pb2.NodeReport) -> dict[str, str]:
+    """The warnings, each under a key that stays the same while its numbers change."""
+    node, warnings = f"node {report.node}", {}
+    if report.sync_running_ms >= STALLED_MS:
+        warnings["sync"] = (
+            f"{node} has waited {report.sync_running_ms // 1000} s for a sync of its disk, and "
+            "stores nothing until that ends; check the disk, or stop the node"
+        )
+    elif report.disk_grade in (DiskGrade.RECENTLY_SLOW, DiskGrade.SLOW):
+        warnings["sync"] = (
+            f"{node} has had slow disk syncs in the last 30 s, and leads only if no node is "
+            "better; give its journal a faster disk"
+        )
+    # Every node that has measured its free space also states its version.
+    if report.free_bytes < FREE_BYTES_WARNING and (report.free_bytes or report.version):
+        text = f"{node} has {report.free_bytes >> 20} MiB of disk left"
+        if report.free_bytes < FREE_BYTES_MIN:
+            warnings["no space"] = f"{text}: {_LOW}; free some space now"
+        else:
+            warnings["space"] = (
+                f"{text}; free some space before it reaches {FREE_BYTES_MIN >> 20} MiB"
+            )
+    if report.HasField("free_inodes") and report.free_inodes < FREE_INODES_WARNING:
+        text = f"{node} has {report.free_inodes} inodes left on its disk"
+        if report.free_inodes < FREE_INODES_MIN:
+            warnings["no inodes"] = f"{text}: {_LOW}; delete some files now"
+        else:
+            warnings["inodes"] = f"{text}; delete some files"
+    if report.snapshot_problem:
+        warnings["snapshot"] = f"the journal of {node} keeps growing: {report.snapshot_problem}"
+    return warnings

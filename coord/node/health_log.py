@@ -1,0 +1,49 @@
+"""Logs when this node loses or regains its majority, and when its disk has problems."""
+
+import logging
+
+from coord.node.disk_warnings import disk_warnings
+from coord.store.v1 import peer_pb2
+
+log = logging.getLogger("coord.node")
+
+LOST_AFTER_S = 1.0
+"""A shorter time without a majority is an election."""
+FIRST_AFTER_S = 5.0
+"""How long a node that has just started may take to find its majority."""
+REPEAT_S = 60.0
+"""A problem of the disk is logged again at this interval."""
+URGENT = ("no space", "no inodes")
+
+
+class HealthLog:
+    def __init__(self) -> None:
+        self._had_majority = False
+        self._lost_s: float | None = None
+        self._loss_logged = False
+        self._logged_s: dict[str, float] = {}
+
+    def note_majority(self, quorum: bool, now_s: float) -> None:
+        if quorum:
+            if self._loss_logged and self._lost_s is not None:
+                after_ms = round((now_s - self._lost_s) * 1000)
+                log.warning("regained a majority of the nodes", extra={"after_ms": after_ms})
+            self._had_majority, self._lost_s, self._loss_logged = True, None, False
+            return
+        if self._lost_s is None:
+            self._lost_s = now_s
+        wait_s = LOST_AFTER_S if self._had_majority else FIRST_AFTER_S
+        if not self._loss_logged and now_s - self._lost_s >= wait_s:
+            self._loss_logged = True
+            what = "lost the majority" if self._had_majority else "has found no majority"
+            log.error(f"this node {what} of the nodes: it can neither grant nor renew leases")
+
+    def note_disk(self, report: peer_pb2.NodeReport, now_s: float) -> None:
+        warnings = disk_warnings(report)
+        if self._logged_s and not warnings:
+            log.info("the disk has no problem any more")
+        self._logged_s = {key: at_s for key, at_s in self._logged_s.items() if key in warnings}
+        for key, text in warnings.items():
+            if key not in self._logged_s or now_s - self._logged_s[key] >= REPEAT_S:
+                self._logged_s[key] = now_s
+                log.log(logging.ERROR if key in URGENT else logging.WARNING, text)
