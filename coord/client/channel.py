@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
@@ -31,41 +31,51 @@ ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
 TLS_SCHEMES = ("https", "grpcs")
 
-OPTIONS = (
+Options: TypeAlias = Mapping[str, int | str]
+
+CONNECT_TIMEOUT_S = 2.0
+"""Includes the TLS handshake, which is slow across regions or on a busy host."""
+OPTIONS: Options = {
     # Detects a stopped or unreachable node after two seconds; gRPC's default takes far longer. gRPC
     # pings at most once a second. With a shorter timeout, a busy node would lose all of its clients
     # to the next node and overload that one too.
-    ("grpc.keepalive_time_ms", 300),
-    ("grpc.keepalive_timeout_ms", 1000),
-    ("grpc.http2.ping_timeout_ms", 1000),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
-    # Connecting to a dead host takes 20 s by default.
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 300),
-    ("grpc.max_reconnect_backoff_ms", 500),
+    "grpc.keepalive_time_ms": 300,
+    "grpc.keepalive_timeout_ms": 1000,
+    "grpc.http2.ping_timeout_ms": 1000,
+    "grpc.keepalive_permit_without_calls": 1,
+    "grpc.http2.max_pings_without_data": 0,
+    "grpc.initial_reconnect_backoff_ms": 100,
+    # Despite its name, this is the timeout for connecting: 20 s by default.
+    "grpc.min_reconnect_backoff_ms": round(CONNECT_TIMEOUT_S * 1000),
+    "grpc.max_reconnect_backoff_ms": 500,
+    # gRPC resolves a name again when a connection fails, but by default only every 30 s.
+    "grpc.dns_min_time_between_resolutions_ms": 500,
+    # An unused channel stops reconnecting, and resolves its name again when it is next used.
+    "grpc.client_idle_timeout_ms": 60_000,
     # The slots of the largest group, with long names and addresses, exceed the default of 4 MiB.
-    ("grpc.max_receive_message_length", 64 << 20),
-)
-MEMBER_OPTIONS = tuple(
-    (
-        dict(OPTIONS)
-        | {
-            # Heartbeats already detect a dead node, and the member then hedges to a second one. So
-            # pings matter only for idle connections.
-            "grpc.keepalive_time_ms": 5000,
-            # Otherwise gRPC follows each reply with a ping to estimate the bandwidth-delay product,
-            # which costs a node as much as the heartbeat itself.
-            "grpc.http2.bdp_probe": 0,
-            "grpc.http2.lookahead_bytes": 1 << 20,
-        }
-    ).items()
-)
+    "grpc.max_receive_message_length": 64 << 20,
+}
+"""For every connection to a node or to another member."""
+MEMBER_OPTIONS: Options = {
+    **OPTIONS,
+    # Unanswered heartbeats make a member try other paths, so pings only free dead connections. A
+    # node that stalls for some seconds must not have to repeat all handshakes afterwards.
+    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_timeout_ms": 10_000,
+    "grpc.http2.ping_timeout_ms": 10_000,
+    # Otherwise gRPC follows each reply with a ping to estimate the bandwidth-delay product, which
+    # costs a node as much as the heartbeat itself.
+    "grpc.http2.bdp_probe": 0,
+    "grpc.http2.lookahead_bytes": 1 << 20,
+}
 """For connections that carry heartbeats."""
-TLS_CONNECT_TIMEOUT = {"grpc.min_reconnect_backoff_ms": 2000}
-"""Despite its name, gRPC's minimum backoff is the timeout for connecting, including the TLS
-handshake. That takes longer than OPTIONS allow across regions or on a busy host. Heartbeats do not
-wait for it: they are hedged to another node."""
+NEW_CONNECTION: Options = {
+    # Otherwise gRPC takes the connection of any channel in the process that has equal options.
+    "grpc.use_local_subchannel_pool": 1,
+    # Otherwise a name with several addresses leads to the same one again.
+    "grpc.service_config": '{"loadBalancingConfig":[{"pick_first":{"shuffleAddressList":true}}]}',
+}
+"""Added for a channel that replaces one whose connection leads nowhere."""
 CHANNELS_PER_CONNECTION = 1_000
 """A node allows 2,500 calls on a connection, and gRPC queues further ones without an error."""
 _channels_opened = itertools.count()
@@ -141,24 +151,22 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
     return endpoint
 
 
-def dial(
-    endpoint: str, tls: Tls | None = None, options: Sequence[tuple[str, int]] = OPTIONS
-) -> grpc.aio.Channel:
+def dial(endpoint: str, tls: Tls | None = None, options: Options = OPTIONS) -> grpc.aio.Channel:
     """Connects lazily, with the first call. Must be called in a running event loop."""
     return open_channel(endpoint, None if tls is None else tls.credentials(), options)
 
 
 def open_channel(
-    endpoint: str, credentials: grpc.ChannelCredentials | None, options: Sequence[tuple[str, int]]
+    endpoint: str, credentials: grpc.ChannelCredentials | None, options: Options
 ) -> grpc.aio.Channel:
     """As `dial`, with credentials that are already loaded."""
     # gRPC shares one connection between channels with equal options.
     connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
-    options = (*options, proxy_option(), ("coord.connection", connection))
+    defaults = [proxy_option(), ("coord.connection", connection)]
+    arguments = list({**dict(defaults), **options}.items())
     if credentials is None:
-        return grpc.aio.insecure_channel(endpoint, options=options)
-    options = tuple((dict(options) | TLS_CONNECT_TIMEOUT).items())
-    return grpc.aio.secure_channel(endpoint, credentials, options=options)
+        return grpc.aio.insecure_channel(endpoint, options=arguments)
+    return grpc.aio.secure_channel(endpoint, credentials, options=arguments)
 
 
 def metadata_for(token: str | None) -> tuple[tuple[str, str], ...]:

@@ -38,6 +38,8 @@ class NodeDirectory:
         self.cluster.on_change = lambda: self.on_change()
         self.survey: asyncio.Task[None] | None = None
         """The latest survey, which all clients of this directory share."""
+        self.unanswered: Sequence[str] = ()
+        """The endpoints that did not answer it."""
         self.next_survey_ms: MemberMs | None = None
         self.cluster_id = ""
         """Empty until a node has sent its list. Nodes of older releases send none."""

@@ -228,10 +228,11 @@ class Client:
                 raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
             stub = discovery_pb2_grpc.DiscoveryServiceStub(pool.channel(endpoint))
             metadata = pool.metadata(endpoint)
+            timeout_s = pool.attempt_timeout_s(
+                self._timeout_ms / 1000, min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000
+            )
             try:
-                reply = await getattr(stub, method)(
-                    request, timeout=min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000, metadata=metadata
-                )
+                reply = await getattr(stub, method)(request, timeout=timeout_s, metadata=metadata)
                 if method == "ListMembers":
                     reply.header.ClearField("node")  # The leader, not the node at `endpoint`.
                 pool.note_response(endpoint, reply.header)

@@ -122,6 +122,8 @@ class SessionDriver:
             on_message=self._on_response,
             on_connected=self._resend,
             on_error=self._handle_open_error,
+            on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
+            lease=self._tracker.lease,
         )
         self._failsafe = FailsafeDriver(
             open_request.group,
@@ -419,7 +421,7 @@ class SessionDriver:
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
-        beats = member_pb2.Beats(beats=[message])
+        beats = member_pb2.Beats(beats=[message], accept_waiting=True)
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 
     def _send_released(self) -> None:
@@ -443,14 +445,15 @@ class SessionDriver:
         self._streams.send(member_pb2.SessionRequest(close=close))
 
     def _schedule_tick(self) -> None:
-        if self._tick_timer is not None:
-            self._tick_timer.cancel()
-            self._tick_timer = None
         at = self._tracker.wake_at()
-        if at is not None:
-            self._tick_timer = DeadlineTimer(self._pool.clock, at, self._tick)
+        if self._tick_timer is not None:
+            if self._tick_timer.at_ms == at:
+                return
+            self._tick_timer.cancel()
+        self._tick_timer = None if at is None else DeadlineTimer(self._pool.clock, at, self._tick)
 
     def _tick(self) -> None:
+        self._tick_timer = None
         self._run_actions(self._tracker.tick(self._now()))
 
     def _stopped(self, grant: Grant) -> None:
@@ -564,7 +567,9 @@ class SessionDriver:
 
     def _send_open(self) -> None:
         self._streams.send(self._registration.message())
-        timeout_ms = OPEN_TIMEOUT_MS << min(self._open_timeouts, OPEN_TIMEOUT_DOUBLINGS)
+        # Timeouts at a minority of the nodes are no sign of overload.
+        doublings = self._open_timeouts - max(0, (len(self._pool.endpoints) - 3) // 2)
+        timeout_ms = OPEN_TIMEOUT_MS << max(0, min(doublings, OPEN_TIMEOUT_DOUBLINGS))
         if self._registration.resuming:
             timeout_ms = max(timeout_ms, RESUME_TIMEOUT_MS)
         self._set_open_timer(timeout_ms, self._open_timed_out)

@@ -56,6 +56,10 @@ class Endpoints:
         self._follow_directory()
         return iter(tuple(self._nodes))
 
+    def __len__(self) -> int:
+        self._follow_directory()
+        return len(self._nodes)
+
     def pick(self, now: int, avoid: Collection[str] = ()) -> tuple[str, int]:
         """Returns the node to try next and the ms to wait first. Nodes in `avoid` are skipped
         unless there is no other."""
@@ -79,6 +83,11 @@ class Endpoints:
     def mark_healthy(self, name: str) -> None:
         if name in self._nodes:
             self._nodes[name] = _Node()
+
+    def postpone(self, name: str) -> None:
+        """Makes a node the last choice, without a backoff."""
+        if name in self._nodes:
+            self._move_to_end(name)
 
     def mark_failed(self, name: str, now: int) -> None:
         if name not in self._nodes:

@@ -14,12 +14,21 @@ import grpc.aio
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, types_pb2
 from coord.client.binding import Answer
 from coord.client.causes import connection_cause
-from coord.client.channel import MEMBER_OPTIONS, Tls, Token, error_of, open_channel
+from coord.client.channel import (
+    CONNECT_TIMEOUT_S,
+    MEMBER_OPTIONS,
+    NEW_CONNECTION,
+    Options,
+    Tls,
+    Token,
+    error_of,
+    open_channel,
+)
 from coord.client.credentials import Credentials
 from coord.client.directory import NodeDirectory
 from coord.client.endpoints import Endpoints
 from coord.client.survey import Metadata, ask_node, survey
-from coord.errors import Conflict, CoordError, Unauthenticated, Unavailable
+from coord.errors import Conflict, CoordError, OutcomeUnknown, Unauthenticated, Unavailable
 from coord.logqueue import sdk_logger
 from coord.ports import Clock, RandomSource
 from coord.wire.identity import is_foreign_error
@@ -32,14 +41,13 @@ PAUSE_S = 0.25
 """The minimum pause between two reloads, and between two tests of an address."""
 RETEST_MAX_S = 30.0
 """The pause between tests of an unreachable address doubles up to this. A failed call ends it."""
-CONNECT_TIMEOUT_S = 2.0
 REFRESH_S = 10.0
 """A client that has received no node list for one to two times this long asks for it."""
 REFRESH_TIMEOUT_S = 2.0
 SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
 UNUSED_CHANNEL_S = 60.0
-"""A channel that is no longer needed stays open this long, for unary calls in progress."""
+"""A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
 
 class NodeChannels:
@@ -54,7 +62,7 @@ class NodeChannels:
         clock: Clock,
         rng: RandomSource,
         discover: bool | NodeDirectory = True,
-        options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
+        options: Options = MEMBER_OPTIONS,
     ) -> None:
         """`options` are the gRPC options of each channel."""
         if not isinstance(discover, NodeDirectory):
@@ -72,6 +80,8 @@ class NodeChannels:
         self._channel_credentials: grpc.ChannelCredentials | None = None
         """What `_channels` were opened with."""
         self._retired: set[grpc.aio.Channel] = set()
+        self._discarded: set[str] = set()
+        """Endpoints whose next channel must not share a connection."""
         self._streams: dict[grpc.aio.Call, grpc.aio.Channel] = {}
         self._tasks: dict[object, asyncio.Task[None]] = {}
         self._reload_now, self._test_now = asyncio.Event(), asyncio.Event()
@@ -102,6 +112,8 @@ class NodeChannels:
             await asyncio.wait({self._start_survey()}, timeout=timeout_s)
             if error := self.verdict():
                 raise error
+            for endpoint in self.directory.unanswered:
+                self.endpoints.postpone(endpoint)
 
     def verdict(self) -> Conflict | None:
         """An error if retrying is pointless, because of the clusters that the endpoints lead to."""
@@ -115,10 +127,23 @@ class NodeChannels:
             for name in list(self._channels):
                 self._retire(name)
         if endpoint not in self._channels:
-            self._channels[endpoint] = open_channel(endpoint, credentials, self._options)
+            new = NEW_CONNECTION if endpoint in self._discarded else {}
+            self._discarded.discard(endpoint)
+            self._channels[endpoint] = open_channel(endpoint, credentials, {**self._options, **new})
             if self._credentials.renewable:
                 self._start("reload", self._reload_credentials)
         return self._channels[endpoint]
+
+    def discard(self, endpoint: str, channel: grpc.aio.Channel) -> None:
+        """Makes the next call to `endpoint` resolve its name and open a new connection, unless
+        `channel` has been replaced already. Calls in progress continue."""
+        if self._channels.get(endpoint) is channel:
+            self._discarded.add(endpoint)
+            self._retire(endpoint)
+
+    def attempt_timeout_s(self, total_s: float, longest_s: float) -> float:
+        """How long to wait for one node, so that `total_s` outlasts a minority of hung ones."""
+        return min(longest_s, total_s / (len(self.endpoints) // 2 + 1))
 
     def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
         """Calls name the cluster, so that any other refuses them."""
@@ -130,7 +155,7 @@ class NodeChannels:
         stream.add_done_callback(lambda _: self._forget(stream))
 
     def _forget(self, stream: grpc.aio.Call) -> None:
-        del self._streams[stream]
+        self._close_if_unused(self._streams.pop(stream))
 
     def note_response(self, endpoint: str, header: types_pb2.ResponseHeader) -> None:
         """Learns the nodes from a response. Raises Unavailable if it is from another cluster."""
@@ -165,6 +190,11 @@ class NodeChannels:
         if isinstance(error, Unavailable | Unauthenticated):
             self._reload_now.set()
             self._test_now.set()
+        if isinstance(error, Unavailable | OutcomeUnknown) and len(self.endpoints) == 1:
+            # Behind a single address, only a new connection can lead to another node.
+            channel = self._channels.get(endpoint)
+            if channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY:
+                self.discard(endpoint, channel)
         if isinstance(error, Unavailable):
             cause = connection_cause(rpc_error.details() or "")
             if cause and self._logged_causes.get(endpoint) != cause:
@@ -199,12 +229,13 @@ class NodeChannels:
         self._abandoned = True
 
     async def close(self) -> None:
+        retired, self._retired = self._retired, set()
         tasks, self._tasks = list(self._tasks.values()), {}
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
-        channels = [*self._channels.values(), *self._retired]
+        channels = [*self._channels.values(), *retired, *self._retired]
         self._channels, self._retired, self._directory_version = {}, set(), 0
         for channel in channels:
             await channel.close()
@@ -220,14 +251,15 @@ class NodeChannels:
         channel = self._channels.pop(endpoint)
         self._logged_causes.pop(endpoint, None)
         self._retired.add(channel)
-        self._start(channel, lambda: self._close_when_unused(channel))
+        self._close_if_unused(channel)
 
-    async def _close_when_unused(self, channel: grpc.aio.Channel) -> None:
-        while channel in self._retired:
-            await asyncio.sleep(UNUSED_CHANNEL_S)
-            if channel not in self._streams.values():
-                await channel.close()
-                self._retired.discard(channel)
+    def _close_if_unused(self, channel: grpc.aio.Channel) -> None:
+        async def close() -> None:
+            await channel.close(UNUSED_CHANNEL_S)
+            self._retired.discard(channel)
+
+        if channel in self._retired and channel not in self._streams.values():
+            self._start(channel, close)
 
     def _start_survey(self) -> asyncio.Task[None]:
         task = self.directory.survey
@@ -241,6 +273,7 @@ class NodeChannels:
         answers = await survey(self.endpoints, self._ask, cluster, self.stragglers_max_s)
         now, before, problem = self.clock.member_ms(), cluster.identity, cluster.problem
         self.directory.next_survey_ms = now + SURVEY_PAUSE_MS
+        self.directory.unanswered = [name for name in self.endpoints if name not in answers]
         cluster.settle(answers, now)
         if before and not before.matches(cluster.identity):
             log.warning("cluster '%s' was restored: continuing with '%s'", before, cluster.identity)

@@ -40,13 +40,14 @@ from coord.client.failsafe.tracker import (
     Listener,
     Peer,
 )
+from coord.client.hedging import Lease
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
 from coord.ports import MemberMs
 
 REMEMBERED_HEARTBEATS = 64
-"""Unacknowledged heartbeats whose send times are kept. About six are sent per lease (two per
-interval, three intervals); one that is older than the lease cannot extend it."""
+"""Unacknowledged heartbeats whose send times are kept. Three are sent per lease, and a hedge for
+each node; one that is older than the lease cannot extend it."""
 REMEMBERED_SESSIONS = 16
 """Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
@@ -72,7 +73,7 @@ class SendHeartbeat:
     taken: tuple[tuple[int, int], ...]
     """(slot, term) accepted since the last acknowledged heartbeat."""
     hedge: bool
-    """Send it to a second node, because the first has not replied in time."""
+    """Send it on a further path, because no node has replied in time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,7 +239,7 @@ class LeaseTracker:
         self._heartbeat_at = MemberMs(0)
         self._confirmed_at = MemberMs(-URGENT_MS)
         self._repeat_at = MemberMs(0)
-        self._hedge_at: MemberMs | None = None
+        self._opened_at = MemberMs(0)
         self._promise_ends_at: MemberMs | None = None
         self._warned = False
         self._expected_at: MemberMs | None = None
@@ -272,11 +273,19 @@ class LeaseTracker:
         """Slots that were demoted and whose work has not stopped yet."""
         return self._stopping.slots
 
+    def lease(self) -> Lease | None:
+        """What hedging has to protect. None while no heartbeats are sent."""
+        if not self._sending:
+            return None
+        # A session that was never renewed ends one lease after it was opened.
+        ends_ms = self._opened_at + self.lease_ms if self._deadline is None else self._deadline
+        return Lease(ends_ms, self.lease_ms, self.heartbeat_ms, self.failsafe.view is not None)
+
     def wake_at(self) -> MemberMs | None:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
         times = []
         if self._sending:
-            due = (self._heartbeat_at, self._hedge_at, self._promise_ends_at, self.failsafe.wake_at)
+            due = (self._heartbeat_at, self._promise_ends_at, self.failsafe.wake_at)
             times = [at for at in due if at is not None]
         if self.authority.terms:
             times.append(self.authority.until_ms)
@@ -304,7 +313,7 @@ class LeaseTracker:
         self._drift_ppm = drift_ppm
         self._index = -1
         self._reopen = None
-        self._heartbeat_at = now
+        self._heartbeat_at = self._opened_at = now
         return actions + self._after_work_stopped() + self._due(now)
 
     def acked(self, now: MemberMs, session: bytes, sequence: int) -> list[Action]:
@@ -322,8 +331,6 @@ class LeaseTracker:
             for slot, term in sent.taken:
                 if self._unconfirmed.get(slot) == term:
                     del self._unconfirmed[slot]
-            newest = next(reversed(self._sent.values()), None)
-            self._hedge_at = newest.at_ms + self.heartbeat_ms // 2 if newest else None
             self._warned = self._warned and until - now <= self.lease_ms // 3
         return actions + self._due(now)
 
@@ -438,6 +445,11 @@ class LeaseTracker:
         self._heartbeat_at = self._repeat_at = now
         return actions + self._due(now)
 
+    def hedge(self, now: MemberMs) -> list[Action]:
+        """Sends an additional heartbeat, for a further path."""
+        actions = self.tick(now)
+        return actions + self._send_heartbeat(now, hedge=True) if self._sending else actions
+
     def expedite_heartbeat(self, now: MemberMs) -> list[Action]:
         """Sends the next heartbeat early, but at least URGENT_MS after the previous one."""
         last = self._heartbeat_at - self.heartbeat_ms
@@ -495,8 +507,6 @@ class LeaseTracker:
         if self._sending:
             if now >= self._heartbeat_at:
                 actions += self._send_heartbeat(now)
-            if self._hedge_at is not None and now >= self._hedge_at:
-                actions += self._send_heartbeat(now, hedge=True)
             if self.failsafe.view is not None:
                 actions += self._run_failsafe(now)
         left = self.authority.until_ms - now
@@ -559,11 +569,8 @@ class LeaseTracker:
             del self._sent[next(iter(self._sent))]
         actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
         if hedge:
-            self._hedge_at = now + self.heartbeat_ms
             return actions
         self._heartbeat_at = now + self.heartbeat_ms
-        if self._hedge_at is None:
-            self._hedge_at = now + self.heartbeat_ms // 2
         # Only the next Roles message confirms a Released, so resend it each interval until then.
         if now >= self._repeat_at:
             self._repeat_at = self._heartbeat_at
@@ -608,7 +615,7 @@ class LeaseTracker:
         actions = self._give_up(now, list(self.authority.terms), why, released=False)
         self._terms = {}
         self.authority = replace(self.authority, terms=self._terms)
-        self.session = self._deadline = self._hedge_at = None
+        self.session = self._deadline = None
         self._closing = False
         self._offered, self._sent, self._unconfirmed, self._releases = {}, {}, {}, {}
         return actions

@@ -131,10 +131,14 @@ class SharedConnection(SharedConnectionAliases):
             shared = self._streams[endpoint] = _MultiplexedStream(self, self._pool, endpoint)
         return _MemberStream(shared, on_message, on_end)
 
-    @accept_old_keywords
-    def stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
+    def _forget(self, shared: "_MultiplexedStream") -> None:
+        """Members that connect to its endpoint from now on get a new stream."""
         if self._streams.get(shared.endpoint) is shared:
             del self._streams[shared.endpoint]
+
+    @accept_old_keywords
+    def stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
+        self._forget(shared)
         if isinstance(error, Rejected) and not isinstance(error, TooMuch):
             # The node rejected one member's message. Give each member its own stream, so that this
             # one cannot keep breaking the others'. Other errors are unrelated to the messages sent.
@@ -240,12 +244,17 @@ class _MultiplexedStream:
             self._timer = None
         if self._heartbeats:
             self._connection.batches_sent += 1
-            beats, self._heartbeats = member_pb2.Beats(beats=self._heartbeats.values()), {}
+            beats = member_pb2.Beats(beats=self._heartbeats.values(), accept_waiting=True)
+            self._heartbeats = {}
             self.stream.put(member_pb2.SessionRequest(beats=beats))
 
     def responsive_s(self) -> float:
         until_s = self.last_ack_s + RESPONSIVE_WINDOWS * self._connection.batch_window_s
         return max(0.0, until_s - asyncio.get_running_loop().time())
+
+    def discard_connection(self) -> None:
+        self._connection._forget(self)
+        self.stream.discard_connection()
 
     def leave(self, member_stream: "_MemberStream") -> None:
         self._flush()
@@ -287,7 +296,7 @@ class _MultiplexedStream:
                     own = member_pb2.SessionResponse(acks=member_pb2.Acks(acks=acks))
                     member_stream.on_message(member_stream, own)
                 return
-            case "redirect":
+            case "redirect" | "waiting":
                 for member_stream in list(self.member_streams):
                     member_stream.on_message(member_stream, response)
                 return
@@ -319,10 +328,20 @@ class _MemberStream(SessionStream):
         self.request_id = ""
         """The id of the member's latest Open request."""
         self._shared = shared
+        self._sent_s = 0.0
         shared.member_streams[self] = None
 
     def put(self, request: member_pb2.SessionRequest) -> None:
+        self._sent_s = asyncio.get_running_loop().time()
         self._shared.put(self, request)
+
+    @property
+    def connected(self) -> bool:
+        return self._shared.stream.connected
+
+    def discard_connection(self) -> None:
+        if self._shared.last_ack_s <= self._sent_s:  # Otherwise it works for other members.
+            self._shared.discard_connection()
 
     def responsive_s(self) -> float:
         return self._shared.responsive_s()

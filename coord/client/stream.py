@@ -1,4 +1,4 @@
-"""A member's gRPC streams: a main one, and a spare one to another node while the main one is slow.
+"""A member's gRPC streams: a main one, and spare ones on other paths while the main one is slow.
 
 A session is not bound to a stream. The node that receives its heartbeat serves it from then on. So
 streams can be replaced here, and the only effect on the lease tracker is an early heartbeat.
@@ -6,12 +6,14 @@ streams can be replaced here, and the only effect on the lease tracker is an ear
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.client import hedging
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.links import Answer, GrpcLinks, Links
 from coord.client.pool import NodeChannels
@@ -26,6 +28,8 @@ UNSENT_MAX = 256
 the node is unusable and the stream is dropped."""
 SPARE_IDLE_MS = 10_000
 """An unused spare stream is closed after this time."""
+SPARES_MAX = 8
+"""A further spare stream replaces the oldest."""
 READ_S = 0.01
 """Time within which a reply that has arrived is read, unless this process is busy."""
 
@@ -63,7 +67,7 @@ class SessionStream:
         self._on_end = on_end
         self._unsent: asyncio.Queue[member_pb2.SessionRequest] = asyncio.Queue(unsent_max)
         self._pool = pool
-        channel = pool.channel(endpoint)
+        channel = self._channel = pool.channel(endpoint)
         stub = member_pb2_grpc.MemberServiceStub(channel)
         self._call = stub.Session(metadata=pool.metadata(endpoint))
         pool.keep_open(channel, self._call)
@@ -85,6 +89,14 @@ class SessionStream:
         """How much longer the node counts as alive because it has just replied to other members on
         this connection."""
         return 0.0
+
+    @property
+    def connected(self) -> bool:
+        return self._channel.get_state() is grpc.ChannelConnectivity.READY
+
+    def discard_connection(self) -> None:
+        """Makes the next stream to this endpoint use a new connection. This one continues."""
+        self._pool.discard(self.endpoint, self._channel)
 
     def close(self) -> None:
         """Cancels the call without calling `on_end`."""
@@ -132,14 +144,29 @@ def _ignore_end(stream: SessionStream, error: CoordError | None) -> None:
     pass
 
 
-class HedgedStreams:
-    """Keeps a stream open to some node, and hedges heartbeats to a second node when the first is
-    slow.
+@dataclass(eq=False, slots=True)
+class _Path:
+    """A stream, and what was sent on it."""
 
-    Hedging doubles the nodes' load, so it is postponed where it would not help: while this process
-    is running late and may have unread replies, and while the node is busy but still replies to
-    other members. A whole heartbeat interval without a reply overrides both. Without these
-    exceptions, hedging slowed busy nodes so much that thousands of members lost their leases.
+    stream: SessionStream
+    sequence: int = 0
+    """Of the newest heartbeat."""
+    sent_ms: MemberMs = MemberMs(0)
+    silent_since_ms: MemberMs | None = None
+    """When the first heartbeat was sent that no message has followed."""
+    waiting: bool = False
+    """The node has sent Waiting since its last acknowledgement."""
+
+
+class HedgedStreams:
+    """Keeps a stream open to some node. While a heartbeat is unanswered, it searches for a better
+    path: it sends further ones to each other node in turn, and then on new connections. The first
+    path that answers becomes the main one. `hedging` has the timing.
+
+    Hedging adds to the nodes' load, so the search is postponed where it is unlikely to help: while
+    this process is running late and may have unread replies, while the node says that it is
+    waiting, and while it is busy but still replies to other members. Without these exceptions,
+    hedging slowed busy nodes so much that thousands of members lost their leases.
     """
 
     def __init__(
@@ -149,23 +176,31 @@ class HedgedStreams:
         on_message: Callable[[member_pb2.SessionResponse], None],
         on_connected: Callable[[], None],
         on_error: Callable[[CoordError], None],
+        on_hedge: Callable[[], None],
+        lease: Callable[[], hedging.Lease | None],
     ) -> None:
-        """`on_connected` is called for each new main stream, to resend unanswered requests."""
+        """`on_connected` is called for each new main stream, to resend unanswered requests.
+        `on_hedge` must send a heartbeat with `hedge`."""
         self._pool = pool
         self._on_message = on_message
         self._on_connected = on_connected
         self._on_error = on_error
-        self._main: SessionStream | None = None
-        self._spare: SessionStream | None = None
-        self._spare_used_ms = MemberMs(0)
-        self._hedged = False
-        self._hedge: asyncio.TimerHandle | None = None
-        """Sends the pending hedge unless a reply arrives first."""
+        self._on_hedge = on_hedge
+        self._lease = lease
+        self._main: _Path | None = None
+        self._spares: list[_Path] = []
+        """Oldest first."""
+        self._search: asyncio.TimerHandle | None = None
+        """The next step of the search. Set while a heartbeat is unanswered."""
+        self._attempts = 0
+        self._tried: set[str] = set()
+        """The endpoints tried in this round of the search."""
+        self._latest_start_ms = 0
         self._roles_mark = 0
         """Identifies the last Roles message received, so that a new node need not resend it."""
         self._lease_ms = 0
-        self._returning = False
-        """Whether the spare stream leads to this member's preferred node."""
+        self._returning: _Path | None = None
+        """The spare stream to this member's preferred node."""
         self._retry: asyncio.TimerHandle | None = None
         self._partition_until_ms = MemberMs(0)
         self._closed = False
@@ -184,62 +219,30 @@ class HedgedStreams:
 
     def send(self, request: member_pb2.SessionRequest, *, hedge: bool = False) -> None:
         """Drops the request if there is no stream; `on_connected` resends it later."""
-        if self._now() < self._partition_until_ms:
+        now, main = self._now(), self._main
+        if now < self._partition_until_ms or main is None:
             return
-        if self._main is None:
+        if not request.HasField("beats"):
+            main.stream.put(request)
             return
-        for heartbeat in request.beats.beats:
-            heartbeat.roles_mark = self._roles_mark
         if hedge:
-            if self._hedge is None:
-                self._schedule_hedge(READ_S, request)
-            else:
-                self._send_hedge(request)
+            self._send_heartbeat(self._next_path(main, now), request, now)
             return
-        self._main.put(request)
-        if self._spare is None and request.HasField("beats"):
-            preferred = self._pool.endpoints.preferred_to_retry(self._main.endpoint, self._now())
+        self._expect_ack(now)
+        self._send_heartbeat(main, request, now)
+        if not self._spares:
+            preferred = self._pool.endpoints.preferred_to_retry(main.stream.endpoint, now)
             if preferred is not None:
-                self._returning = True
-                self._use_spare(self._open(preferred), request)
-
-    def _schedule_hedge(self, wait_s: float, request: member_pb2.SessionRequest) -> None:
-        loop = asyncio.get_running_loop()
-        self._hedge = loop.call_later(wait_s, self._hedge_due, loop.time() + wait_s, request)
-
-    def _hedge_due(self, due_s: float, request: member_pb2.SessionRequest) -> None:
-        late_s = asyncio.get_running_loop().time() - due_s
-        wait_s = max(self._main.responsive_s() if self._main else 0.0, late_s)
-        if wait_s > READ_S:
-            self._schedule_hedge(wait_s, request)
-        else:
-            self._send_hedge(request)
-
-    def _send_hedge(self, request: member_pb2.SessionRequest) -> None:
-        self._cancel_hedge()
-        if self._main is not None:
-            self._hedged = True
-            spare = self._spare or self._open_other(self._main.endpoint)
-            if spare is not None:
-                self._use_spare(spare, request)
-            else:
-                self._main.put(request)
-
-    def _use_spare(self, spare: SessionStream, request: member_pb2.SessionRequest) -> None:
-        self._spare, self._spare_used_ms = spare, self._now()
-        spare.put(request)
-
-    def _cancel_hedge(self) -> None:
-        self._hedged = False
-        if self._hedge is not None:
-            self._hedge.cancel()
-            self._hedge = None
+                self._returning = self._open_spare(preferred)
+                self._send_heartbeat(self._returning, request, now)
 
     def switch_node(self) -> None:
         """Marks the main stream's node as failed and continues with another."""
         if self._main is not None:
-            stream, self._main = self._main, None
+            stream, self._main = self._main.stream, None
             self._pool.endpoints.mark_failed(stream.endpoint, self._now())
+            if len(self._pool.endpoints) == 1:
+                stream.discard_connection()
             stream.close()
             self._replace_main()
 
@@ -254,78 +257,213 @@ class HedgedStreams:
 
     async def close(self) -> None:
         self._closed = True
-        self._cancel_hedge()
+        self._end_search()
         if self._retry is not None:
             self._retry.cancel()
-        streams = [stream for stream in (self._main, self._spare) if stream is not None]
-        self._main = self._spare = None
+        streams = [path.stream for path in self._paths()]
+        self._main, self._spares = None, []
         for stream in streams:
             stream.close()
         for stream in streams:
             await stream.wait_closed()
 
+    # The search.
+
+    def _expect_ack(self, sent_ms: MemberMs) -> None:
+        if self._search is None and (lease := self._lease()) is not None:
+            first_ms = hedging.first_attempt_ms(lease, sent_ms, len(self._pool.endpoints))
+            self._latest_start_ms = hedging.latest_start_ms(lease, first_ms)
+            self._schedule(first_ms, lease)
+
+    def _schedule(self, at_ms: int, lease: hedging.Lease) -> None:
+        if self._search is not None:
+            self._search.cancel()
+        now = self._now()
+        wait_ms = max(0, at_ms - now)
+        expires = now < lease.ends_ms <= at_ms
+        if expires:
+            wait_ms = lease.ends_ms - now
+        self._search = asyncio.get_running_loop().call_later(
+            wait_ms / 1000, self._search_on, now + wait_ms, expires
+        )
+
+    def _search_on(self, due_ms: int, expires: bool) -> None:
+        now, lease = max(self._now(), due_ms), self._lease()
+        if lease is None:
+            self._end_search()
+            return
+        if not self._attempts and (wait_ms := self._patience_ms(now, now - due_ms)):
+            self._schedule(now + wait_ms, lease)
+            return
+        if expires:
+            # Nodes that have stalled would perform all of these handshakes when they continue.
+            for path in [path for path in self._spares if not path.stream.connected]:
+                self._close_spare(path)
+        else:
+            self._attempts += 1
+        endpoints = len(self._pool.endpoints)
+        self._schedule(hedging.next_attempt_ms(lease, now, self._attempts, endpoints), lease)
+        if not expires:
+            self._on_hedge()
+
+    def _patience_ms(self, now: int, late_ms: int) -> int:
+        """How much longer to wait before the first attempt."""
+        if self._main is None:
+            return 0
+        left_ms = max(0, self._latest_start_ms - now)
+        if self._main.waiting:
+            return left_ms
+        wait_ms = max(late_ms, int(self._main.stream.responsive_s() * 1000))
+        return min(left_ms, wait_ms) if wait_ms > READ_S * 1000 else 0
+
+    def _end_search(self) -> None:
+        if self._search is not None:
+            self._search.cancel()
+        self._search, self._attempts = None, 0
+        self._tried.clear()
+
+    def _next_path(self, main: _Path, now: MemberMs) -> _Path:
+        """Prefers streams that are open, and replaces a connection only if it has been silent."""
+        endpoints, own = self._pool.endpoints, main.stream.endpoint
+        if self._all_tried(main):
+            endpoint = own
+            self._tried.clear()
+        else:
+            skipped = {own, *self._tried}
+            working = (one.stream.endpoint for one in self._spares if one.silent_since_ms is None)
+            endpoint = next(
+                (name for name in working if name not in skipped), endpoints.pick(now, skipped)[0]
+            )
+            self._tried.add(endpoint)
+        existing = [path for path in self._paths() if path.stream.endpoint == endpoint]
+        if existing:
+            if existing[-1].silent_since_ms is None and len(endpoints) > 1:
+                return existing[-1]
+            existing[-1].stream.discard_connection()
+        return self._open_spare(endpoint)
+
+    def _all_tried(self, main: _Path) -> bool:
+        return {main.stream.endpoint, *self._tried}.issuperset(self._pool.endpoints)
+
+    # Streams.
+
     def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()
 
-    def _open(self, endpoint: str) -> SessionStream:
-        return self._pool.stream(endpoint, self._handle_response, self._handle_end)
+    def _paths(self) -> list[_Path]:
+        return [self._main, *self._spares] if self._main else list(self._spares)
 
-    def _open_other(self, endpoint: str) -> SessionStream | None:
-        other, wait_ms = self._pool.endpoints.pick(self._now(), avoid=(endpoint,))
-        return None if wait_ms or other == endpoint else self._open(other)
+    def _path_of(self, stream: SessionStream) -> _Path | None:
+        return next((path for path in self._paths() if path.stream is stream), None)
+
+    def _open(self, endpoint: str) -> _Path:
+        for path in [path for path in self._spares if path.stream.endpoint == endpoint]:
+            if self._is_dead(path):
+                self._close_spare(path)
+        return _Path(self._pool.stream(endpoint, self._handle_response, self._handle_end))
+
+    def _open_spare(self, endpoint: str) -> _Path:
+        path = self._open(endpoint)
+        self._spares.append(path)
+        if len(self._spares) > SPARES_MAX:
+            self._close_spare(self._spares[0])
+        return path
+
+    def _close_spare(self, path: _Path) -> None:
+        self._spares.remove(path)
+        if path.silent_since_ms is not None:
+            path.stream.discard_connection()
+        path.stream.close()
+
+    def _is_dead(self, path: _Path) -> bool:
+        since_ms = path.silent_since_ms
+        return since_ms is not None and self._now() - since_ms > self._lease_ms // 2
+
+    def _send_heartbeat(
+        self, path: _Path, request: member_pb2.SessionRequest, now: MemberMs
+    ) -> None:
+        for heartbeat in request.beats.beats:
+            heartbeat.roles_mark, path.sequence = self._roles_mark, heartbeat.sequence
+        path.sent_ms = now
+        if path.silent_since_ms is None:
+            path.silent_since_ms = now
+        path.stream.put(request)
+
+    def _make_main(self, path: _Path) -> None:
+        self._spares.remove(path)
+        if self._main is not None:
+            self._spares.append(self._main)
+        self._main, self._returning = path, None
 
     def _replace_main(self) -> None:
-        if self._spare is not None:
-            self._main, self._spare = self._spare, None
+        if usable := [path for path in self._spares if not self._is_dead(path)]:
+            self._make_main(min(usable, key=lambda path: path.silent_since_ms is not None))
             self._on_connected()
         else:
             self.connect()
 
     def _handle_response(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
-        if self._now() < self._partition_until_ms:
+        now, path = self._now(), self._path_of(stream)
+        if now < self._partition_until_ms or path is None:
             return
+        path.silent_since_ms = None
         kind = response.WhichOneof("kind")
+        if kind == "waiting":
+            path.waiting = True
+            return
         if kind == "redirect":
-            self._handle_redirect(stream, response.redirect.endpoints)
+            self._handle_redirect(path, response.redirect.endpoints)
             return
         if kind != "open_failed":  # A node that keeps refusing keeps its growing backoff.
             self._pool.endpoints.mark_healthy(stream.endpoint)
         if kind == "opened":
             self._lease_ms = response.opened.lease.ToMilliseconds()
         if kind in ("acks", "opened"):
-            self._pool.endpoints.cluster.stay_until(self._now() + self._lease_ms)
-        if kind == "acks":
-            if stream is self._spare and (self._hedged or self._returning):
-                # The spare's node replied first or is the preferred one: swap the streams.
-                self._main, self._spare = self._spare, self._main
-                self._returning = False
-            elif self._spare and self._now() - self._spare_used_ms > SPARE_IDLE_MS:
-                self._spare.close()
-                self._spare = None
-            self._cancel_hedge()
-        elif kind in ("roles", "opened"):
+            self._pool.endpoints.cluster.stay_until(now + self._lease_ms)
+        if kind in ("roles", "opened"):
             self._roles_mark = response.roles.mark
+        elif kind in ("acks", "closed"):
+            self._handle_answer(path, now)
         self._on_message(response)
+        acks = response.acks.acks
+        if acks and path is self._main and acks[-1].sequence < path.sequence:
+            self._expect_ack(path.sent_ms)
 
-    def _handle_redirect(self, stream: SessionStream, endpoints: Sequence[str]) -> None:
-        """The node is shutting down. Its stream becomes the spare, because acks may still
-        arrive."""
-        self._pool.endpoints.mark_leaving(stream.endpoint, endpoints, self._now())
-        if stream is self._main:
-            other = self._open_other(stream.endpoint)
-            if other is not None:
-                if self._spare is not None:
-                    self._spare.close()
-                self._main, self._spare = other, stream
-                self._spare_used_ms = self._now()
+    def _handle_answer(self, path: _Path, now: MemberMs) -> None:
+        """A heartbeat has reached the leader on this path."""
+        path.waiting = False
+        main = self._main
+        if main is not None and path is not main:
+            if not (self._attempts or path is self._returning):
+                return  # A late answer to an earlier search.
+            self._pool.endpoints.postpone(main.stream.endpoint)
+            self._make_main(path)
+        self._end_search()
+        for spare in [spare for spare in self._spares if now - spare.sent_ms > SPARE_IDLE_MS]:
+            self._close_spare(spare)
+
+    def _handle_redirect(self, path: _Path, endpoints: Sequence[str]) -> None:
+        """The node is shutting down. Its stream becomes a spare, because acks may still arrive."""
+        now, leaving = self._now(), path.stream.endpoint
+        self._pool.endpoints.mark_leaving(leaving, endpoints, now)
+        if path is self._main:
+            other, wait_ms = self._pool.endpoints.pick(now, avoid=(leaving,))
+            if not wait_ms and other != leaving:
+                self._make_main(self._open_spare(other))
                 self._on_connected()
 
     def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
-        self._pool.endpoints.mark_failed(stream.endpoint, self._now())
-        if stream is self._spare:
-            self._spare, self._returning = None, False
-        elif stream is self._main:
+        now, path, main = self._now(), self._path_of(stream), self._main
+        self._pool.endpoints.mark_failed(stream.endpoint, now)
+        if path is None:
+            return
+        if path is main:
             self._main = None
             if error is not None:
-                self._on_error(self._pool.endpoints.cluster.verdict(self._now()) or error)
+                self._on_error(self._pool.endpoints.cluster.verdict(now) or error)
             self._replace_main()
+            return
+        self._spares.remove(path)
+        lease = self._lease()
+        if self._attempts and main and lease and now < lease.ends_ms and not self._all_tried(main):
+            self._schedule(now, lease)  # This attempt has failed, so the next need not wait.

@@ -25,7 +25,7 @@ class DeadlineTimer:
     POLL_MS after the clock has jumped past it."""
 
     def __init__(self, clock: Clock, at_ms: MemberMs, callback: Callable[[], object]) -> None:
-        self._at_ms, self._callback = at_ms, callback
+        self.at_ms, self._callback = at_ms, callback
         self._poll = _Poll.of(clock)
         self._handle: asyncio.TimerHandle | None = None
         self.schedule(clock.member_ms())
@@ -39,7 +39,7 @@ class DeadlineTimer:
     def schedule(self, now: MemberMs) -> None:
         if self._handle is not None:
             self._handle.cancel()
-        self._handle = self._poll.loop.call_later(max(0, self._at_ms - now) / 1000, self._fire)
+        self._handle = self._poll.loop.call_later(max(0, self.at_ms - now) / 1000, self._fire)
 
     def _fire(self) -> None:
         self._poll.timers.pop(self, None)

@@ -27,6 +27,7 @@ from coord.node.forwarding import Forwarder, Handler
 from coord.node.leader import Phase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
+from coord.node.progress import PeerProgress, Progress, fallen_behind
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
@@ -130,6 +131,7 @@ class Coordinator:
             add_checkpoint=self._add_checkpoint,
             send_report=lambda: self._send_report(self._others),
         )
+        self.progress = Progress()
         self.draining = False
         self.waiting_for: tuple[NodeName, ...] = ()
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
@@ -144,6 +146,8 @@ class Coordinator:
             return
         if not self._started and envelope.talk.HasField("node_report"):
             self._add_report(peer, envelope.talk.node_report)  # No step would handle it yet.
+        elif envelope.talk.HasField("node_report"):
+            self._reports.add(peer, envelope.talk.node_report)  # A step may wait for a hung disk.
         answer = self._replica.receive(peer, envelope)
         if answer is not None:
             self._links.send(peer, answer)
@@ -324,6 +328,8 @@ class Coordinator:
             )
         if leader == self.name:
             return await self._forwarder.serve(method, request, actor)
+        if self.progress.behind:
+            raise fallen_behind(self.name)
         return await self._forwarder.forward(leader, self._new_token(), method, request, actor)
 
     def _send(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
@@ -384,6 +390,18 @@ class Coordinator:
     def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
         return list(self._waiting.values())
 
+    def check_progress(self) -> None:
+        voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
+        peers = [
+            PeerProgress(report.applied_index, ages_ms[name], name in voters)
+            for report in self._reports.all()
+            if (name := NodeName(report.node)) != self.name and name in ages_ms
+        ]
+        needed = len(voters) // 2 + (self.name not in voters)
+        self.progress.check(
+            self.state.applied, peers, peers_needed=needed, sync_ms=self.status().sync_ms
+        )
+
     def since_quorum_ms(self) -> int:
         if self._quorum_seen_s is None:
             return -1
@@ -434,6 +452,8 @@ class Coordinator:
             waiter.set_exception(error)
 
     async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
+        if self.progress.behind:
+            raise fallen_behind(self.name)
         token = self._new_token()
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.barriers[token] = waiter

@@ -18,6 +18,7 @@ from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
 from coord.engine.port import EngineStatus, LogTail
 from coord.node.cluster_clock import ClusterClock
+from coord.node.progress import Progress
 from coord.store.v1 import peer_pb2
 
 
@@ -131,6 +132,15 @@ class Coordinator(Protocol):
 
     def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
         """The reports of connected nodes, and of this one, that wait at their first start."""
+        ...
+
+    @property
+    def progress(self) -> Progress:
+        """As of the last `check_progress`."""
+        ...
+
+    def check_progress(self) -> None:
+        """Must be called every `progress.CHECK_MS`."""
         ...
 
     def since_quorum_ms(self) -> int:

@@ -31,6 +31,7 @@ from coord.server.member.service import MemberService
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
+from coord.server.monitoring.stalls import report_stalls
 from coord.server.monitoring.timing import TimingMonitor
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import Authorizer
@@ -165,6 +166,7 @@ async def start_server(
         asyncio.create_task(membership.run()),
         asyncio.create_task(headers.follow_nodes()),
         asyncio.create_task(discovery.watches.monitor()),
+        asyncio.create_task(report_stalls(coordinator, members, interceptor)),
         *([asyncio.create_task(timing_monitor.run())] if timing_monitor else []),
     )
     return Server(

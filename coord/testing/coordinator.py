@@ -111,6 +111,13 @@ class _Stream(SessionStream):
     def backlogged(self) -> bool:
         return False
 
+    @property
+    def connected(self) -> bool:
+        return True
+
+    def discard_connection(self) -> None:
+        """There is no connection."""
+
     def close(self) -> None:
         self._closed = True
 

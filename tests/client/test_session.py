@@ -158,20 +158,13 @@ def test_heartbeats_are_sent_at_their_interval() -> None:
     assert [one.hedge for one in heartbeat] == [False]
 
 
-def test_a_heartbeat_without_an_ack_after_half_an_interval_is_hedged() -> None:
+def test_a_hedge_is_a_further_heartbeat_that_leaves_the_schedule_alone() -> None:
     tracker = standby(0)
-    tracker.tick(1000)
-    assert tracker.wake_at() == 1500
-    hedge = only(SendHeartbeat, tracker.tick(1500))
-    assert [one.hedge for one in hedge] == [True]
-    assert only(SendHeartbeat, tracker.tick(2000))[0].hedge is False
-    assert only(SendHeartbeat, tracker.tick(2500))[0].hedge is True
-
-
-def test_an_acknowledged_heartbeat_is_not_hedged() -> None:
-    tracker = standby(0)
-    tracker.acked(1010, S1, sequence(tracker.tick(1000)))
-    assert tracker.wake_at() == 2000
+    first = sequence(tracker.tick(1000))
+    [hedge] = only(SendHeartbeat, tracker.hedge(1500))
+    assert (hedge.hedge, hedge.sequence, tracker.wake_at()) == (True, first + 1, 2000)
+    tracker.acked(1600, S1, hedge.sequence)
+    assert tracker.lease().ends_ms == 1500 + 2970
 
 
 def test_an_accepted_term_is_confirmed_at_once_and_until_acknowledged() -> None:

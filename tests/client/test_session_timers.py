@@ -73,16 +73,13 @@ def test_a_demotion_states_its_cause_and_hides_no_other_action(event, why):
     assert not only(LogWarning, primary().tick(1000 + FROZEN_MS))
 
 
-def test_an_unanswered_primary_hedges_warns_and_stops_on_time():
+def test_an_unanswered_primary_warns_and_stops_on_time():
     tracker, timeline = primary(), []
     while tracker.authority.terms:
         now = tracker.wake_at()
         assert tracker.tick(now - 1) == []
         timeline += [(now, getattr(one, "hedge", type(one))) for one in tracker.tick(now)]
-    assert timeline == [
-        *((1000, False), (1500, True), (1970, WarnAtRisk)),
-        *((2000, False), (2500, True), (2970, Demote)),
-    ]
+    assert timeline == [(1000, False), (1970, WarnAtRisk), (2000, False), (2970, Demote)]
 
 
 @pytest.mark.parametrize(("acked_at", "warned_again"), [(2969, True), (2970, False)])
@@ -92,15 +89,6 @@ def test_an_episode_of_risk_ends_only_with_more_than_a_third_of_the_lease(acked_
     assert only(WarnAtRisk, tracker.tick(1970)) == [WarnAtRisk(1000)]
     actions = tracker.acked(acked_at, S1, heartbeat) + tracker.tick(2970)
     assert only(WarnAtRisk, actions) == [WarnAtRisk(1000)] * warned_again
-
-
-def test_after_an_ack_the_hedge_counts_from_the_newest_unanswered_heartbeat():
-    tracker = primary()
-    first = sequence(tracker.tick(1000))
-    tracker.stream_lost(1100)
-    tracker.stream_lost(1200)
-    tracker.acked(1300, S1, first)
-    assert tracker.wake_at() == 1700
 
 
 @pytest.mark.parametrize(("now", "due"), [(110, 100 + URGENT_MS), (400, 400)])

@@ -1,148 +1,287 @@
-"""coord.client.stream: when heartbeats are hedged to a second node, and when they are not."""
+"""coord.client.stream and hedging: which paths a member tries, and when. Time is simulated."""
 
-import asyncio
-from typing import Any
+from types import SimpleNamespace
+
+import pytest
 
 from coord.api.v1 import member_pb2
+from coord.client import stream
 from coord.client.endpoints import PREFERRED_RETRY_MS, Endpoints
+from coord.client.hedging import EXPIRED_PAUSE_MS, Lease
 from coord.client.stream import SPARE_IDLE_MS, HedgedStreams
 from tests.client.test_endpoints import FixedRandom
 
 Response = member_pb2.SessionResponse
-ACKED = Response(acks=member_pb2.Acks(acks=[member_pb2.Ack(sequence=1)]))
+WAITING = Response(waiting=member_pb2.Waiting())
 
 
 class FakeStream:
     """A stream whose replies the test controls."""
 
-    def __init__(self, endpoint: str, on_message: Any, on_end: Any) -> None:
+    def __init__(self, member, endpoint, on_message, on_end):
         self.endpoint = endpoint
-        self.received: list[member_pb2.Beat] = []
+        self.received = []
         self.responsive_for_s = 0.0
-        self.closed = False
-        self._on_message, self._on_end = on_message, on_end
+        self.closed = self.discarded = False
+        self.connected = True
+        self._member, self._on_message, self._on_end = member, on_message, on_end
 
-    def put(self, request: member_pb2.SessionRequest) -> None:
+    def put(self, request):
         self.received += request.beats.beats
+        if self.endpoint in self._member.waiting:
+            self.reply(WAITING)
 
-    def responsive_s(self) -> float:
+    def responsive_s(self):
         return self.responsive_for_s
 
-    def reply(self, response: Response = ACKED) -> None:
+    def discard_connection(self):
+        self.discarded = True
+
+    def reply(self, response):
         self._on_message(self, response)
 
-    def end(self) -> None:
+    def ack(self, index=-1):
+        ack = member_pb2.Ack(sequence=self.received[index].sequence)
+        self.reply(Response(acks=member_pb2.Acks(acks=[ack])))
+
+    def end(self):
         self._on_end(self, None)
 
-    def close(self) -> None:
+    def close(self):
         self.closed = True
 
 
-class FakePool:
-    def __init__(self, *names: str) -> None:
-        self.endpoints = Endpoints(names, FixedRandom())
+class Member:
+    """Pool, clock, event loop and lease for one HedgedStreams. Its lease began at 0."""
+
+    def __init__(self, names, lease_ms=3000, failsafe=False):
+        self.endpoints = Endpoints(list(names), FixedRandom())
         self.clock = self
         self.now = 0
-        self.streams: dict[str, FakeStream] = {}
+        self.opened = []
+        self.hedged_at = []
+        self.waiting = ""
+        """The nodes that answer each heartbeat with Waiting."""
+        self._timers = []
+        self._sent_at = []
+        self._lease = Lease(lease_ms, lease_ms, lease_ms // 3, failsafe)
+        self.streams = HedgedStreams(
+            self,
+            on_message=self._handle,
+            on_connected=lambda: None,
+            on_error=lambda error: None,
+            on_hedge=lambda: self.heartbeat(hedge=True),
+            lease=lambda: self._lease,
+        )
+        self.streams.connect()
+        self.first = self.opened[0]
+        self.first.reply(Response(opened={"lease": {"seconds": lease_ms // 1000}}))
 
-    def member_ms(self) -> int:
+    @property
+    def tried(self):
+        return "".join(one.endpoint for one in self.opened)
+
+    def member_ms(self):
         return self.now
 
-    def stream(self, endpoint: str, on_message: Any, on_end: Any) -> FakeStream:
-        self.streams[endpoint] = FakeStream(endpoint, on_message, on_end)
-        return self.streams[endpoint]
+    def stream(self, endpoint, on_message, on_end):
+        self.opened.append(FakeStream(self, endpoint, on_message, on_end))
+        return self.opened[-1]
+
+    def call_later(self, wait_s, callback, *args):
+        timer = SimpleNamespace(at=self.now + round(wait_s * 1000), run=lambda: callback(*args))
+        timer.cancel = lambda: setattr(timer, "run", lambda: None)
+        self._timers.append(timer)
+        return timer
+
+    def run_until(self, at):
+        while due := [timer for timer in self._timers if timer.at <= at]:
+            timer = min(due, key=lambda timer: timer.at)
+            self._timers.remove(timer)
+            self.now = max(self.now, timer.at)
+            timer.run()
+        self.now = at
+
+    def heartbeat(self, at=None, hedge=False):
+        self.run_until(self.now if at is None else at)
+        self.hedged_at += [self.now] * hedge
+        beat = member_pb2.Beat(sequence=len(self._sent_at))
+        self._sent_at.append(self.now)
+        self.streams.send(member_pb2.SessionRequest(beats={"beats": [beat]}), hedge=hedge)
+
+    def _handle(self, response):
+        for ack in response.acks.acks:
+            ends_ms = self._sent_at[ack.sequence] + self._lease.length_ms
+            self._lease = self._lease._replace(ends_ms=max(ends_ms, self._lease.ends_ms))
 
 
-def streams(pool: Any) -> HedgedStreams:
-    hedged = HedgedStreams(
-        pool,
-        on_message=lambda response: None,
-        on_connected=lambda: None,
-        on_error=lambda error: None,
-    )
-    hedged.connect()
-    return hedged
+@pytest.fixture
+def create(monkeypatch):
+    def create(*args, **options):
+        member = Member(*args, **options)
+        monkeypatch.setattr(stream, "asyncio", SimpleNamespace(get_running_loop=lambda: member))
+        return member
+
+    return create
 
 
-def heartbeat(sequence: int = 1) -> member_pb2.SessionRequest:
-    beats = member_pb2.Beats(beats=[member_pb2.Beat(session_id=b"s", sequence=sequence)])
-    return member_pb2.SessionRequest(beats=beats)
+def test_an_acknowledged_heartbeat_is_not_hedged(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.first.ack()
+    member.run_until(10_000)
+    assert member.tried == "a"
 
 
-async def until(condition: Any) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 -- there is no event to wait for
-            await asyncio.sleep(0.001)
+def test_the_attempts_are_spread_over_the_rest_of_the_lease(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.run_until(3000)
+    assert (member.tried, member.hedged_at) == ("abca", [1500, 2000, 2500])
+    assert [one.discarded for one in member.opened] == [True, False, False, False]
 
 
-async def test_a_hedge_switches_to_the_faster_node() -> None:
-    pool = FakePool("a", "b")
-    member = streams(pool)
-    member.send(heartbeat(2), hedge=True)
-    await until(lambda: "b" in pool.streams)
-    pool.streams["b"].reply()
-    member.send(heartbeat(3))
-    assert [one.sequence for one in pool.streams["b"].received] == [2, 3]
+@pytest.mark.parametrize("waiting", ["", "abcdefg"])
+@pytest.mark.parametrize("lease_ms", [1000, 3000, 60_000])
+@pytest.mark.parametrize("names", ["ab", "abcde", "abcdefg"])
+def test_every_node_is_tried_within_the_lease(create, names, lease_ms, waiting):
+    member = create(names, lease_ms)
+    member.waiting = waiting
+    member.heartbeat(lease_ms // 3)
+    member.run_until(lease_ms * 0.92)
+    assert member.tried.startswith(names)
 
 
-async def test_a_reply_cancels_the_pending_hedge() -> None:
-    pool = FakePool("a", "b")
-    member = streams(pool)
-    member.send(heartbeat(2), hedge=True)
-    assert member._hedge is not None
-    pool.streams["a"].reply()
-    assert member._hedge is None, "the hedge is cancelled"
-    assert "b" not in pool.streams
+def test_the_first_path_that_answers_becomes_the_main_one(create):
+    member = create("abcde")
+    member.heartbeat(1000)
+    member.run_until(1900)
+    assert member.tried == "abc"
+    member.opened[2].ack()
+    member.opened[1].ack()
+    member.heartbeat(2000)
+    assert [len(one.received) for one in member.opened] == [1, 1, 2]
 
 
-async def test_a_busy_node_postpones_the_hedge_for_at_most_one_interval() -> None:
-    pool = FakePool("a", "b")
-    member = streams(pool)
-    pool.streams["a"].responsive_for_s = 60.0
-    member.send(heartbeat(2), hedge=True)
-    later_s = asyncio.get_running_loop().time() + 30
-    await until(lambda: member._hedge is None or member._hedge.when() > later_s)
-    assert "b" not in pool.streams, "the hedge is postponed while the node is busy"
-    member.send(heartbeat(4), hedge=True)
-    assert [one.sequence for one in pool.streams["b"].received] == [4]
+def test_an_attempt_that_fails_is_followed_by_the_next_at_once(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.run_until(1510)
+    member.opened[1].end()
+    member.run_until(1510)
+    assert member.tried == "abc"
 
 
-async def test_a_late_reply_to_the_hedge_does_not_switch_nodes() -> None:
-    pool = FakePool("a", "b")
-    member = streams(pool)
-    member.send(heartbeat(2), hedge=True)
-    await until(lambda: "b" in pool.streams)
-    pool.streams["a"].reply()
-    pool.streams["b"].reply()
-    member.send(heartbeat(3))
-    assert [one.sequence for one in pool.streams["a"].received] == [3]
+def test_behind_a_single_address_each_attempt_has_a_new_connection(create):
+    member = create("a")
+    member.waiting = "a"
+    member.heartbeat(1000)
+    member.run_until(2999)
+    assert [one.discarded for one in member.opened] == [True] * 4 + [False]
+    assert not any(one.closed for one in member.opened)
 
 
-async def test_a_member_returns_to_its_preferred_node() -> None:
-    pool = FakePool("a", "b")
-    member = streams(pool)
-    pool.streams["a"].end()
-    member.send(heartbeat(1))
-    assert [one.sequence for one in pool.streams["b"].received] == [1]
-    pool.now += PREFERRED_RETRY_MS
-    member.send(heartbeat(2))
+def test_a_node_that_says_it_is_waiting_gets_two_thirds_of_the_lease(create):
+    member = create("abc")
+    member.waiting = "a"
+    member.heartbeat(1000)
+    member.run_until(2000)
+    assert member.hedged_at == [2000]
+
+
+def test_a_busy_node_postpones_the_search_for_a_limited_time(create):
+    member = create("abc")
+    member.first.responsive_for_s = 0.3
+    member.heartbeat(1000)
+    member.run_until(2000)
+    assert member.hedged_at == [2000]
+
+
+def test_a_process_that_runs_late_reads_its_replies_first(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.now = 1600
+    member.run_until(1650)
+    assert member.tried == "a"
+
+
+def test_an_early_heartbeat_is_hedged_no_sooner_than_the_regular_one(create):
+    member = create("abc")
+    member.heartbeat(100)
+    member.run_until(1500)
+    assert member.hedged_at == [1500]
+
+
+def test_an_ack_of_an_older_heartbeat_does_not_end_the_wait_for_the_newer(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.heartbeat(1200)
+    member.first.ack(0)
+    member.run_until(2500)
+    assert member.hedged_at == [2500]
+
+
+def test_after_its_lease_a_member_searches_slowly_and_gives_up_unfinished_handshakes(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.run_until(2999)
+    member.opened[1].connected = False
+    member.run_until(3000 + 2 * EXPIRED_PAUSE_MS)
+    assert member.hedged_at[3:] == [3000 + EXPIRED_PAUSE_MS, 3000 + 2 * EXPIRED_PAUSE_MS]
+    assert member.opened[1].closed
+    assert member.tried[4:] == "bc"
+
+
+def test_in_failsafe_mode_every_node_is_tried_in_each_lease_of_an_outage(create):
+    member = create("abcde", failsafe=True)
+    member.heartbeat(1000)
+    member.run_until(60_000)
+    before = len(member.tried)
+    member.run_until(63_000)
+    assert set(member.tried[before:]) == set("abcde")
+
+
+def test_nodes_that_are_waiting_keep_their_connections_through_an_outage(create):
+    member = create("abc")
+    member.waiting = "abc"
+    member.heartbeat(1000)
+    member.run_until(600_000)
+    assert member.tried == "abc"
+    assert not any(one.discarded or one.closed for one in member.opened)
+
+
+def test_a_connection_that_fell_silent_is_not_used_again(create):
+    member = create("ab")
+    member.heartbeat(1000)
+    member.run_until(1500)
+    member.opened[1].ack()
+    member.run_until(4000)
+    member.opened[1].end()
+    assert member.tried == "aba"
+    assert member.first.discarded
+
+
+def test_a_member_returns_to_its_preferred_node(create):
+    member = create("ab")
+    member.first.end()
+    other = member.opened[1]
+    for at in range(1000, PREFERRED_RETRY_MS + 1001, 1000):
+        member.heartbeat(at)
+        other.ack()
     # Both receive it: the preferred node may still be down.
-    assert [one.sequence for one in pool.streams["b"].received] == [1, 2]
-    assert [one.sequence for one in pool.streams["a"].received] == [2]
-    pool.streams["a"].reply()
-    member.send(heartbeat(3))
-    assert [one.sequence for one in pool.streams["a"].received] == [2, 3]
-    pool.now += SPARE_IDLE_MS + 1
-    pool.streams["a"].reply()
-    assert pool.streams["b"].closed
+    preferred, sent = member.opened[2], len(other.received)
+    assert preferred.received == other.received[-1:]
+    preferred.ack()
+    for at in range(member.now, member.now + SPARE_IDLE_MS + 1001, 1000):
+        member.heartbeat(at)
+        preferred.ack()
+    assert (len(other.received), other.closed, other.discarded) == (sent, True, False)
 
 
-async def test_heartbeats_carry_the_roles_mark_until_the_next_session() -> None:
-    pool = FakePool("a")
-    member = streams(pool)
-    stream = pool.streams["a"]
-    stream.reply(Response(roles=member_pb2.Roles(mark=7)))
-    member.send(heartbeat(1))
-    stream.reply(Response(opened=member_pb2.Opened()))
-    member.send(heartbeat(2))
-    assert [one.roles_mark for one in stream.received] == [7, 0]
+def test_heartbeats_carry_the_roles_mark_until_the_next_session(create):
+    member = create("a")
+    member.first.reply(Response(roles=member_pb2.Roles(mark=7)))
+    member.heartbeat()
+    member.first.reply(Response(opened=member_pb2.Opened()))
+    member.heartbeat()
+    assert [one.roles_mark for one in member.first.received] == [7, 0]

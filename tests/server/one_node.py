@@ -33,6 +33,7 @@ from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Header, MemberFacts, MemberStream, Report
+from coord.node.progress import Progress
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 
@@ -79,6 +80,7 @@ class OneNode:
         self.state = State(settings=Settings(cluster_id="c-1", cluster_name="test"))
         self.leading = True
         self.draining = False
+        self.progress = Progress()
         self.quorum = True
         self.waiting_for: tuple[NodeName, ...] = ()
         self.leader: OneNode | None = self
@@ -230,6 +232,9 @@ class OneNode:
 
     def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
         return []
+
+    def check_progress(self) -> None:
+        """Tests set `progress` themselves."""
 
     def since_quorum_ms(self) -> int:
         return 12_000

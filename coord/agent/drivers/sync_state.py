@@ -188,8 +188,9 @@ class SyncState:
             await asyncio.sleep(wait_ms / 1000)
             stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
             metadata = nodes.metadata(endpoint)
+            timeout_s = nodes.attempt_timeout_s(TIMEOUT_MS / 1000, RPC_TIMEOUT_S)
             try:
-                response = await stub.Heirs(request, timeout=RPC_TIMEOUT_S, metadata=metadata)
+                response = await stub.Heirs(request, timeout=timeout_s, metadata=metadata)
                 nodes.note_response(endpoint, response.header)
             except Unavailable as foreign:
                 last_error = str(foreign)

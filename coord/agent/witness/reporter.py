@@ -16,7 +16,7 @@ from coord.system import SystemClock, SystemRandomSource
 
 log = logging.getLogger("coord.agent.reports")
 
-RPC_TIMEOUT_S = 5.0
+RPC_TIMEOUT_S = 2.0
 RETRY_S = 0.2
 TIMEOUT_S = 120.0
 """Twice the longest lease. By then the session has expired anyway."""
@@ -91,24 +91,25 @@ class Reporter:
         request = member_pb2.WitnessRequest(
             group=member.group, member=member.member, secret=bytes.fromhex(member.secret)
         )
-        while True:
-            calls = [
-                asyncio.create_task(self._send(endpoint, request))
-                for endpoint in self._nodes.endpoints
-            ]
-            try:
-                for finished in asyncio.as_completed(calls):
-                    if (ended := await finished) is not None:
+        calls: dict[str, asyncio.Task[bool | None]] = {}
+        try:
+            while True:
+                for endpoint in self._nodes.endpoints:  # A hung node delays no other's retry.
+                    if endpoint not in calls:
+                        calls[endpoint] = asyncio.create_task(self._send(endpoint, request))
+                await asyncio.wait(calls.values(), return_when=asyncio.FIRST_COMPLETED)
+                for endpoint in [endpoint for endpoint, call in calls.items() if call.done()]:
+                    if (ended := calls.pop(endpoint).result()) is not None:
                         return ended
-            finally:
-                for call in calls:
-                    call.cancel()
-            await asyncio.sleep(RETRY_S)
+        finally:
+            for call in calls.values():
+                call.cancel()
 
     async def _send(self, endpoint: str, request: member_pb2.WitnessRequest) -> bool | None:
-        """Returns None if the call failed."""
+        """Returns None, after a pause, if the call failed."""
         nodes = self._nodes
-        stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
+        channel = nodes.channel(endpoint)
+        stub = member_pb2_grpc.MemberServiceStub(channel)
         try:
             response = await stub.Witness(
                 request, timeout=RPC_TIMEOUT_S, metadata=nodes.metadata(endpoint)
@@ -116,9 +117,12 @@ class Reporter:
             nodes.note_response(endpoint, response.header)
         except grpc.aio.AioRpcError as rpc_error:
             error = nodes.note_failure(endpoint, rpc_error)
+            if rpc_error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                nodes.discard(endpoint, channel)  # It may have been dropped while it was idle.
         except Unavailable as foreign:
             error = foreign
         else:
             return bool(response.ended)
         log.debug("%s did not accept an exit report: %s", endpoint, error)
+        await asyncio.sleep(RETRY_S)
         return None

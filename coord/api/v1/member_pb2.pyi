@@ -23,7 +23,7 @@ class SessionRequest(_message.Message):
     def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeReport, _Mapping]] = ...) -> None: ...
 
 class SessionResponse(_message.Message):
-    __slots__ = ("header", "opened", "open_failed", "acks", "roles", "release_requested", "closed", "redirect", "drill_requested")
+    __slots__ = ("header", "opened", "open_failed", "acks", "roles", "release_requested", "closed", "redirect", "drill_requested", "waiting")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     OPENED_FIELD_NUMBER: _ClassVar[int]
     OPEN_FAILED_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class SessionResponse(_message.Message):
     CLOSED_FIELD_NUMBER: _ClassVar[int]
     REDIRECT_FIELD_NUMBER: _ClassVar[int]
     DRILL_REQUESTED_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     opened: Opened
     open_failed: OpenFailed
@@ -42,7 +43,8 @@ class SessionResponse(_message.Message):
     closed: Closed
     redirect: Redirect
     drill_requested: DrillRequested
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ...) -> None: ...
+    waiting: Waiting
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
     __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock")
@@ -120,10 +122,12 @@ class OpenFailed(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class Beats(_message.Message):
-    __slots__ = ("beats",)
+    __slots__ = ("beats", "accept_waiting")
     BEATS_FIELD_NUMBER: _ClassVar[int]
+    ACCEPT_WAITING_FIELD_NUMBER: _ClassVar[int]
     beats: _containers.RepeatedCompositeFieldContainer[Beat]
-    def __init__(self, beats: _Optional[_Iterable[_Union[Beat, _Mapping]]] = ...) -> None: ...
+    accept_waiting: bool
+    def __init__(self, beats: _Optional[_Iterable[_Union[Beat, _Mapping]]] = ..., accept_waiting: bool = ...) -> None: ...
 
 class Beat(_message.Message):
     __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication")
@@ -166,6 +170,10 @@ class Ack(_message.Message):
     session_id: bytes
     sequence: int
     def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ...) -> None: ...
+
+class Waiting(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class Roles(_message.Message):
     __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout")

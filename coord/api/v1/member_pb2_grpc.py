@@ -64,7 +64,7 @@ class MemberServiceServicer(object):
         sessions: continue them on a new stream to any node.
 
         Permission: members of the group. Errors: UNAVAILABLE if the node is shutting down, after a
-        Redirect.
+        Redirect, or if it makes no progress while other nodes may.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -105,6 +105,7 @@ async def stream_changes(
         pause_s = pending.next_pause_s()
         if not index and (not pending.overloaded or loop.time() + pause_s >= deadline):
             raise pending.final_error()
+        await cluster.channels.next_round()
         await asyncio.sleep(pause_s)
 
 

@@ -6,24 +6,11 @@ from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 
-from coord.client.causes import DNS_FAILURE, connection_cause, proxy_option
+from coord.client.causes import DNS_FAILURE, connection_cause
+from coord.client.channel import CONNECT_TIMEOUT_S, NEW_CONNECTION, OPTIONS, open_channel
 
-CONNECT_TIMEOUT_S = 2.0
-"""A node that takes longer to accept a connection is treated as unreachable."""
-
-OPTIONS = (
-    # Detect a stopped or partitioned node within two seconds, even during a call.
-    ("grpc.keepalive_time_ms", 1000),
-    ("grpc.keepalive_timeout_ms", 1000),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    # Despite its name, this is the timeout for connecting, including the TLS handshake.
-    ("grpc.min_reconnect_backoff_ms", round(CONNECT_TIMEOUT_S * 1000)),
-    ("grpc.max_reconnect_backoff_ms", 500),
-    # A backup, or a group with ten thousand slots, exceeds gRPC's default limit of 4 MiB.
-    ("grpc.max_receive_message_length", 1 << 30),
-)
-
-
+REPLY_BYTES_MAX = 1 << 30
+"""A backup holds the whole state."""
 PROBE_METHOD = "/coord.api.v1.AdminService/GetStatus"
 
 
@@ -40,6 +27,7 @@ class ChannelPool:
         self.endpoints = tuple(endpoints)
         self._credentials = credentials
         self._channels: dict[str, grpc.aio.Channel] = {}
+        self._options = {**OPTIONS, "grpc.max_receive_message_length": REPLY_BYTES_MAX}
 
     async def connect_all(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
         """Yield every endpoint once, fastest first. Close the generator (`aclosing`) after use."""
@@ -57,8 +45,16 @@ class ChannelPool:
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         if endpoint not in self._channels:
-            self._channels[endpoint] = self._open(endpoint)
+            self._channels[endpoint] = open_channel(endpoint, self._credentials, self._options)
         return self._channels[endpoint]
+
+    async def next_round(self) -> None:
+        """Call this when every endpoint has failed. Behind a single address, only a new connection
+        can lead to another node."""
+        if len(self.endpoints) == 1:
+            self._options.update(NEW_CONNECTION)
+            await self.close()
+            self._channels.clear()
 
     async def _connect(self, endpoint: str) -> tuple[str, grpc.aio.Channel | Unreachable]:
         channel = self.channel(endpoint)
@@ -73,12 +69,6 @@ class ChannelPool:
                     await channel.wait_for_state_change(state)
         except TimeoutError:
             return endpoint, Unreachable(f"no answer within {CONNECT_TIMEOUT_S:.0f} s")
-
-    def _open(self, endpoint: str) -> grpc.aio.Channel:
-        options = (*OPTIONS, proxy_option())
-        if self._credentials is None:
-            return grpc.aio.insecure_channel(endpoint, options=options)
-        return grpc.aio.secure_channel(endpoint, self._credentials, options=options)
 
     async def _diagnose(self, channel: grpc.aio.Channel) -> str:
         """Return why a channel failed to connect.

@@ -235,6 +235,7 @@ class ClusterClient:
                     pause_s = pending.next_pause_s()
                     if all_unreachable or loop.time() + pause_s >= deadline:
                         raise pending.final_error()
+                    await self.channels.next_round()
                     await asyncio.sleep(pause_s)
         except asyncio.CancelledError:
             if pending.in_doubt or (pending.in_flight and pending.mutating):

@@ -12,7 +12,7 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
-from coord.client.channel import OPTIONS, TLS_CONNECT_TIMEOUT
+from coord.client.channel import OPTIONS, open_channel
 from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import Incarnation
@@ -42,7 +42,6 @@ SERVER_OPTIONS: Final = {
     "grpc.http2.bdp_probe": 0,
 }
 CHANNEL_OPTIONS: Final = dict(OPTIONS) | {
-    **TLS_CONNECT_TIMEOUT,
     "grpc.keepalive_time_ms": 1000,
     "grpc.keepalive_permit_without_calls": 0,
     "grpc.max_reconnect_backoff_ms": 200,
@@ -208,8 +207,8 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             credentials = grpc.ssl_channel_credentials(
                 trusted, self._key, _to_pem(self._certificate)
             )
-            self._channels[listener] = grpc.aio.secure_channel(
-                f"dns:///{listener.address}", credentials, list(CHANNEL_OPTIONS.items())
+            self._channels[listener] = open_channel(
+                f"dns:///{listener.address}", credentials, CHANNEL_OPTIONS
             )
         return self._channels[listener]
 

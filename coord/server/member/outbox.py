@@ -105,6 +105,9 @@ class Outbox:
         knows the term that a request refers to."""
         self._expected: set[SessionId] = set()
         self._redirected = False
+        self._checks_until_waiting = 0
+        """0: the client expects no Waiting."""
+        self._send_waiting = False
         self._sent_nodes: types_pb2.NodeList | None = None
         self.overflowed = False
 
@@ -165,6 +168,21 @@ class Outbox:
         self._on_overflow, self._on_closed = lambda: None, lambda session: None
 
     # ---- called by MemberService ----
+
+    def allow_waiting(self) -> None:
+        """Heartbeats have arrived whose sender accepts a Waiting message."""
+        self._checks_until_waiting = self._checks_until_waiting or 2
+
+    def check_waiting(self) -> None:
+        """Called regularly while the node applies nothing. Sends Waiting if heartbeats have been
+        unacknowledged since the last call."""
+        if not self.unacked:
+            self._checks_until_waiting = 0
+        elif self._checks_until_waiting:
+            self._checks_until_waiting -= 1
+            if not self._checks_until_waiting:
+                self._send_waiting = True
+                self._write_queue.add(self._wake)
 
     def expect_opened(self, session: SessionId) -> None:
         """Sends Opened later, when this session starts after the member's previous one ends."""
@@ -244,6 +262,7 @@ class Outbox:
             for session_id, sequence in self._acks.items():
                 add(session_id=session_id, sequence=sequence)
             self._acks.clear()
+            self._send_waiting, self._checks_until_waiting = False, 0
         elif self._lifecycle:
             response = self._lifecycle.popleft()
         elif self._pending_roles:
@@ -251,6 +270,9 @@ class Outbox:
             response = Response(roles=self._roles.encode(session))
         elif self._requests:
             response = self._requests.popleft()
+        elif self._send_waiting:
+            self._send_waiting = False
+            response = Response(waiting=member_pb2.Waiting())
         else:
             return None
         response.header.CopyFrom(self._headers.now())

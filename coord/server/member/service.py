@@ -103,6 +103,11 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         for outbox in self._streams:
             outbox.redirected(endpoints)
 
+    def report_waiting(self) -> None:
+        """Tells the members with late heartbeats that this node is alive."""
+        for outbox in self._streams:
+            outbox.check_waiting()
+
     async def flush(self, timeout_ms: int) -> None:
         """Waits until all queued messages have been written, or for `timeout_ms`."""
         for _ in range(0, timeout_ms, 10):
@@ -218,6 +223,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             raise TooMuch(
                 f"{count} heartbeats in one message; at most {SESSIONS_MAX}", limit=SESSIONS_MAX
             )
+        if request.beats.accept_waiting:
+            outbox.allow_waiting()
         renewals, excess = self._renewals.split(request.beats.beats[:])
         await self._submit_heartbeats(renewals, outbox)
         if excess is not None and queue_excess:

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import aclosing
+from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
@@ -25,6 +26,7 @@ from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
 from coord.node.port import Coordinator
+from coord.node.progress import fallen_behind
 from coord.ports import RandomSource
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (
@@ -92,11 +94,13 @@ class Interceptor:
         self._stopping = False
         self._changes: set[asyncio.Task[Any]] = set()
         """Calls that may have written to the log and have not been answered."""
+        self._running_changes: set[asyncio.Task[Any]] = set()
+        """Those whose handler has not returned."""
         self._streams: set[asyncio.Task[Any]] = set()
         """Open Session, Watch, health and reflection streams."""
-        self._stream_contexts: dict[asyncio.Task[Any], Context] = {}
-        self._untrusted: dict[asyncio.Task[Any], Unavailable] = {}
-        """Streams that `end_untrusted_streams` has cancelled, with the status to send."""
+        self._open_streams: dict[asyncio.Task[Any], tuple[_Method, Context]] = {}
+        self._ended: dict[asyncio.Task[Any], Unavailable] = {}
+        """Streams that `_end_stream` has cancelled, with the status to send."""
 
     def handler(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> Handler:
         """Wraps `serve(request, context)`: a coroutine function for a unary response, an async
@@ -137,14 +141,36 @@ class Interceptor:
 
     async def end_untrusted_streams(self) -> None:
         """Ends the streams whose client certificate depends on a removed CA."""
-        for task in list(self._stream_contexts):
+        for task, (_, context) in list(self._open_streams.items()):
             await asyncio.sleep(0)  # Each check may verify signatures.
             try:
-                if task in self._stream_contexts:
-                    self._authorizer.check_connection(self._stream_contexts[task])
+                if task in self._open_streams:
+                    self._authorizer.check_connection(context)
             except Unavailable as error:
-                self._untrusted[task] = error
-                task.cancel()
+                self._end_stream(task, error)
+
+    def end_sessions(self, error: Unavailable) -> None:
+        """Ends the Session streams."""
+        for task, (method, _) in self._open_streams.items():
+            if method.request_type is member_pb2.SessionRequest:
+                self._end_stream(task, error)
+
+    def end_calls(self, error: Unavailable) -> None:
+        """Ends Session and Watch streams with `error`, and changes with OutcomeUnknown."""
+        for task, (method, _) in self._open_streams.items():
+            if not method.public:
+                self._end_stream(task, error)
+        for task in self._running_changes:
+            task.cancel()
+
+    def _end_stream(self, task: asyncio.Task[Any], error: Unavailable) -> None:
+        if task not in self._ended:
+            self._ended[task] = copy(error)  # Each raise adds to an exception's traceback.
+            task.cancel()
+
+    def _check_progress(self) -> None:
+        if self._coordinator.progress.behind:
+            raise fallen_behind(self._coordinator.name)
 
     def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:
         path = f"/{descriptor.containing_service.full_name}/{descriptor.name}"
@@ -240,7 +266,9 @@ class Interceptor:
     async def _change(self, method: _Method, request: Message, context: Context) -> Any:
         if self._stopping:  # It was queued when the others were interrupted.
             raise stopping_error(self._coordinator)
-        _track_current_task(self._changes)
+        self._check_progress()
+        task = _track_current_task(self._changes)
+        self._running_changes.add(task)
         try:
             return await method.serve(request, context)
         except asyncio.CancelledError:
@@ -248,25 +276,29 @@ class Interceptor:
                 f"the call was interrupted at node {self._coordinator.name}; it may have "
                 f"happened: try again with the same request id"
             ) from None
+        finally:
+            self._running_changes.discard(task)
 
     async def _serve_stream(self, method: _Method, client: Hashable, context: Context) -> None:
         if self._stopping:
             raise stopping_error(self._coordinator)
+        if not method.public:
+            self._check_progress()
         task = _track_current_task(self._streams)
-        self._stream_contexts[task] = context
+        self._open_streams[task] = (method, context)
         try:
             if method.streams_requests and not method.public:
                 await method.serve(client, context)
             else:
                 await self._write_responses(method, client, context)
         except asyncio.CancelledError:
-            if not self._stopping and task not in self._untrusted:
+            if not self._stopping and task not in self._ended:
                 raise
             task.uncancel()
-            raise self._untrusted.get(task) or stopping_error(self._coordinator) from None
+            raise self._ended.get(task) or stopping_error(self._coordinator) from None
         finally:
-            del self._stream_contexts[task]
-            self._untrusted.pop(task, None)
+            del self._open_streams[task]
+            self._ended.pop(task, None)
 
     async def _write_responses(self, method: _Method, client: Hashable, context: Context) -> None:
         """Each response to a request is computed within the share. Later messages are events, which

@@ -17,7 +17,18 @@ from coord import host_clock
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, callbacks, calls, driver, endpoints, pool, stream, survey, timers
+from coord.client import (
+    aio,
+    callbacks,
+    calls,
+    driver,
+    endpoints,
+    hedging,
+    pool,
+    stream,
+    survey,
+    timers,
+)
 from coord.client.failsafe import driver as failsafe_driver
 from coord.client.registration import Registration
 from coord.core import pauses
@@ -33,6 +44,7 @@ INTERVALS = (
     (driver, "CLOSE_TIMEOUT_MS"),
     (failsafe_driver, "REOPEN_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
+    (hedging, "EXPIRED_PAUSE_MS"),
     (pool, "SURVEY_PAUSE_MS"),
     (survey, "STRAGGLERS_S"),
     (stream, "SPARE_IDLE_MS"),

@@ -169,6 +169,13 @@ class SimStream(SessionStream):
     def backlogged(self) -> bool:
         return False
 
+    @property
+    def connected(self) -> bool:
+        return self._cluster is not None
+
+    def discard_connection(self) -> None:
+        """Each simulated stream has a connection of its own."""
+
     def close(self) -> None:
         self._open = False
 

@@ -1,0 +1,66 @@
+"""Decides when a member whose heartbeat is unanswered tries a further path. Does no I/O.
+
+Each attempt may cost a TLS handshake, and when all nodes are slow, all members make them at once,
+which slows the nodes further. So attempts come as late as the lease allows. With a lease of 3 s,
+three nodes, and the last acknowledged heartbeat sent at 0 s:
+
+    1.0 s    the next heartbeat is sent, and not answered
+    1.5 s    a second node is tried; at 2.0 s if the first is known to be alive
+    2.0 s    the third node
+    2.5 s    a new connection to the first
+    3.0 s    the lease ends; from now on there is one attempt every few seconds
+"""
+
+from typing import NamedTuple
+
+ATTEMPTS_MIN = 3
+SINGLE_ADDRESS_ATTEMPTS = 4
+"""A load balancer may lead to a failed node several times in a row."""
+EXPIRED_PAUSE_MS = 4_000
+"""The longest pause between attempts once the lease has ended."""
+
+
+class Lease(NamedTuple):
+    """A member's lease from the coordinator. Times are in ms on the member's clock."""
+
+    ends_ms: int
+    length_ms: int
+    heartbeat_ms: int
+    failsafe: bool
+    """In failsafe mode, a member has one more lease to reconnect after an outage of any length."""
+
+
+def first_attempt_ms(lease: Lease, sent_ms: int, endpoints: int) -> int:
+    """When to begin if the heartbeat sent at `sent_ms` stays unanswered. One that was sent early,
+    as on a new stream, gets as long as the regular one would have."""
+    if sent_ms >= lease.ends_ms:
+        return sent_ms + _expired_pause_ms(lease, _attempts(endpoints))
+    regular_ms = lease.ends_ms - lease.length_ms + lease.heartbeat_ms
+    at_ms = max(sent_ms, regular_ms) + lease.heartbeat_ms // 2
+    # A single address probably leads to the same node again, so only a lease at risk justifies it.
+    return at_ms if endpoints > 1 else max(at_ms, lease.ends_ms - lease.length_ms // 2)
+
+
+def latest_start_ms(lease: Lease, first_ms: int) -> int:
+    """How long the first attempt may be postponed. A node that is alive may still be cut off, so a
+    third of the lease is kept for the others."""
+    return min(first_ms + lease.heartbeat_ms, lease.ends_ms - lease.length_ms // 3)
+
+
+def next_attempt_ms(lease: Lease, now: int, made: int, endpoints: int) -> int:
+    """Spreads the attempts over the rest of the lease: one for each other node, and one for a new
+    connection. Returns the end of the lease after the last."""
+    attempts = _attempts(endpoints)
+    if now >= lease.ends_ms:
+        return now + _expired_pause_ms(lease, attempts)
+    return now + (lease.ends_ms - now) // (max(0, attempts - made) + 1)
+
+
+def _attempts(endpoints: int) -> int:
+    return SINGLE_ADDRESS_ATTEMPTS if endpoints == 1 else max(ATTEMPTS_MIN, endpoints)
+
+
+def _expired_pause_ms(lease: Lease, attempts: int) -> int:
+    if lease.failsafe:
+        return lease.length_ms // attempts
+    return min(2 * lease.length_ms, EXPIRED_PAUSE_MS)

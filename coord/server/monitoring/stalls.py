@@ -1,0 +1,36 @@
+"""Keeps clients from waiting on a node that makes no progress."""
+
+import asyncio
+import logging
+
+from coord.errors import Unavailable
+from coord.node.port import Coordinator
+from coord.node.progress import CHECK_MS, fallen_behind
+from coord.server.member.service import MemberService
+from coord.server.rpc.interceptor import Interceptor
+
+log = logging.getLogger("coord.server.members")
+
+
+async def report_stalls(
+    coordinator: Coordinator, members: MemberService, interceptor: Interceptor
+) -> None:
+    """Runs until it is cancelled.
+
+    An isolated node ends its streams only once, and accepts new ones. Otherwise members would never
+    stop reconnecting while no majority exists.
+    """
+    progress = coordinator.progress
+    was_behind = was_isolated = False
+    while True:
+        await asyncio.sleep(CHECK_MS / 1000)
+        coordinator.check_progress()
+        if progress.behind and not was_behind:
+            log.warning("this node does not keep up with the others, and sends its clients to them")
+            interceptor.end_calls(fallen_behind(coordinator.name))
+        elif progress.isolated and not was_isolated:
+            why = f"node {coordinator.name} hears from no majority: try another node"
+            interceptor.end_sessions(Unavailable(why))
+        elif progress.idle:
+            members.report_waiting()
+        was_behind, was_isolated = progress.behind, progress.isolated
