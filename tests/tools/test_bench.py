@@ -12,13 +12,14 @@ from coord.api.v1.admin_pb2_grpc import AdminServiceStub
 from coord.client.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
-from tools.bench.cases import overload
-from tools.bench.cases.members import Plan, start_generators
+from tools.bench import node_faults
+from tools.bench.cases import overload, recovery
+from tools.bench.cases.members import Plan, combine_rounds, start_generators
 from tools.bench.cluster import start_cluster
 from tools.bench.generators.grpc_client import open_channel
 from tools.bench.kills import find_failure, find_smallest_stable
 from tools.bench.report import Samples, format_scale_table
-from tools.bench.systems.registry import System, configure_coord
+from tools.bench.systems.registry import System, configure_coord, configure_defaults
 from tools.bench.timing import CANDIDATES, FAILOVER_TIMING
 
 
@@ -103,6 +104,33 @@ async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
         assert await until_lost(8) == {"session closed": 1, "no ack within the lease": 7}
         figures = overload.summarize_members(run.counts)
         assert (figures["roles_lost"], figures["primaries_lost"]) == (8, 2)
+
+
+@pytest.mark.needs("cc")
+async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monkeypatch) -> None:
+    monkeypatch.setattr(node_faults, "SLOW_SYNC_MS", 4000)
+    system = configure_defaults(3000, groups=[f"group-{n}" for n in range(4)], tls=True)
+    async with recovery.start_nodes(system) as (cluster, stack):
+        members = recovery.SdkMembers(cluster, 4, stack)
+        await members.settle()
+        assert node_faults.count_connections(cluster).total() >= 4
+        promoted_s = members.promoted_s
+        async with node_faults.slow_syncs(cluster, list(cluster.nodes)), asyncio.timeout(30):
+            while members.primaries:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        assert members.lost >= 4
+        await members.settle()
+        assert members.promoted_s > promoted_s
+
+
+def test_rounds_add_up_losses_and_take_the_median_of_costs() -> None:
+    rounds = [
+        {"lost": lost, "lost_by": {"expired": lost}, "reconnects": 1, "cpu_ms_per_heartbeat": ms}
+        for lost, ms in ((0, 0.9), (7, 0.4), (0, 0.5))
+    ]
+    found = combine_rounds("coord", rounds)
+    assert (found["lost"], found["lost_by"], found["reconnects"]) == (7, {"expired": 7}, 3)
+    assert (found["cpu_ms_per_heartbeat"], found["cpu_ms_per_heartbeat_n"]) == (0.5, 3)
 
 
 def test_the_best_value_is_bold_even_if_it_is_not_coords() -> None:

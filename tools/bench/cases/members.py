@@ -2,17 +2,17 @@
 
 1,000 members (--members) are spread over the nodes, each on its own connection (or on --streams
 connections). With --peers etcd,zookeeper those systems get the same load. --tls encrypts all
-connections.
+connections. With --rounds, each round starts a new cluster of each system in turn.
 """
 
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from math import ceil
 from statistics import quantiles
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
@@ -38,6 +38,10 @@ TIMEOUT_S = 30.0
 INTERVALS = 3
 """The run is measured in this many intervals, which gives a range."""
 PEERS = ("etcd", "zookeeper")
+MEDIANS = (
+    *("held_per_node", "cpu_ms_per_heartbeat", "heartbeats_per_s"),
+    *("ack_p50_ms", "ack_p99_ms", "kib_per_member"),
+)
 
 
 class Plan(NamedTuple):
@@ -86,11 +90,28 @@ async def measure(
     lease_ms: int = LEASE_MS,
     peers: str = "",
     tls: bool = False,
+    rounds: int = 1,
 ) -> dict[str, object]:
     """`streams` is the number of connections; 0 means one for each member."""
     plan = Plan(members, streams or members, seconds or (20 if quick else 60), lease_ms)
-    found = await compare(plan, install_peers(peers, *PEERS), tls=tls)
-    return {**plan._asdict(), "tls": tls, **(found if peers else found[COORD])}
+    peer_clusters = install_peers(peers, *PEERS)
+    runs = [await compare(plan, peer_clusters, tls=tls) for _ in range(rounds)]
+    found = {name: combine_rounds(name, [run[name] for run in runs]) for name in runs[0]}
+    return {**plan._asdict(), "tls": tls, "rounds": rounds, **(found if peers else found[COORD])}
+
+
+def combine_rounds(system: str, rounds: Sequence[Mapping[str, Any]]) -> dict[str, object]:
+    """Add up the losses and reconnects, and take the median of everything else."""
+    if len(rounds) == 1:
+        return dict(rounds[0])
+    samples = Samples(system)
+    for one in rounds:
+        samples.add({name: one[name] for name in MEDIANS if name in one})
+    return samples.summarize() | {
+        "lost": sum(one["lost"] for one in rounds),
+        "lost_by": dict(sum((Counter(one["lost_by"]) for one in rounds), Counter[str]())),
+        "reconnects": sum(one["reconnects"] for one in rounds),
+    }
 
 
 async def compare(

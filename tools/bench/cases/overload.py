@@ -2,7 +2,8 @@
 
 1,000 members (--members), with a stream each on 100 TLS connections (--streams), send heartbeats
 while a viewer reads from the leader 2,000 times a second. Halfway through, all members reconnect at
-once.
+once. With --rounds, losses and elections are added up, and the other figures are those of the round
+in which a lease came closest to its end.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 from tools.bench.process_stats import cpu_ms, rss_mb
 from tools.bench.programs import build_command
+from tools.bench.report import print_progress
 from tools.bench.systems.coord.overload_members import GROUP_SIZE, JOINING_PER_S
 from tools.harness.secure_cluster import SecureCluster
 
@@ -28,6 +30,7 @@ READS_PER_S = 2000
 CONNECTIONS = 100
 JOIN_TIMEOUT_S = 30.0
 SAMPLE_S = 0.05
+SUMS = ("roles_lost", "primaries_lost", "roles_lost_before_overload", "raft_terms_passed")
 
 
 class Overload:
@@ -164,8 +167,21 @@ async def measure(
     lease_ms: int = 3000,
     streams: int = CONNECTIONS,
     tls: bool = True,
+    rounds: int = 1,
 ) -> dict[str, object]:
-    seconds, lease_s = seconds or (20 if quick else 60), lease_ms / 1000
+    seconds, runs = seconds or (20 if quick else 60), []
+    for _ in range(rounds):
+        runs.append(await run_round(members, seconds, lease_ms, streams, tls))
+        print_progress(json.dumps(runs[-1]))
+    worst = max(runs, key=lambda run: (run["roles_lost"], run["lease_used_max_ms"]))
+    sums = {name: sum(run[name] for run in runs) for name in SUMS}
+    return worst | sums | {"rounds": rounds}
+
+
+async def run_round(
+    members: int, seconds: float, lease_ms: int, streams: int, tls: bool
+) -> dict[str, Any]:
+    lease_s = lease_ms / 1000
     async with start_nodes(members, lease_ms, streams, tls) as run:
         idle_mb = run.sample_rss_mb()
         await run.join()

@@ -23,7 +23,7 @@ class Part(NamedTuple):
 SHORT = "--times 130,25,55,70"
 FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
-SMALL = "--members 60 --seconds 3"
+SMALL = "--members 60 --seconds 3 --rounds 1"
 STAGES = (
     (Part("postgres", "postgres", 450),),
     (Part("outage", "outage", 440),),
@@ -31,7 +31,7 @@ STAGES = (
     (Part("writes", "writes --peers etcd,zookeeper", 90),),
     (Part("writes-tls", "writes --peers etcd --tls", 55),),
     (Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),),
-    (Part("members-tls", "members --peers etcd --tls --seconds 12", 45, SMALL),),
+    (Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),),
     (
         Part(
             "members-20000",
@@ -53,7 +53,8 @@ STAGES = (
     (Part("slots", "slots --rounds 3", 15, FEW),),
     (Part("commit", "commit --quick", 5),),
     (Part("idle", "idle --quick", 15),),
-    (Part("overload", "overload --seconds 20", 40, "--members 40 --seconds 4"),),
+    (Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),),
+    (Part("recovery", "recovery --peers etcd", 520, "--members 60"),),
     (Part("growth", "growth", 70),),
 )
 """The stages run one after another. Parts share a stage only if they mostly wait."""

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from tools.bench.cases import recovery
 from tools.bench.publish.parts import Records
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -44,9 +45,8 @@ def format_setup(records: Records) -> str:
         for name, number in versions
     )
     lines = [
-        ["", "this run"],
+        ["", "setup"],
         ["date", distinct("date")],
-        ["commit", distinct("commit")],
         ["machine", distinct("machine")],
         ["versions", ", ".join(f"{name} {number}" for name, number in versions)],
         ["one `fdatasync`, p50", show(get(records, "commit", "fdatasync_p50_ms"), "ms")],
@@ -202,9 +202,10 @@ def format_writes(records: Records) -> str:
 
 def format_overload(records: Records) -> str:
     rows = (
+        ("rounds", "rounds", ""),
         ("duration of the reads", "seconds", "s"),
-        ("roles lost", "roles_lost", ""),
-        ("Raft elections", "raft_terms_passed", ""),
+        ("roles lost in all rounds", "roles_lost", ""),
+        ("Raft elections in all rounds", "raft_terms_passed", ""),
         ("time until all members had renewed on a new connection", "reconnect_ms", "ms"),
         ("largest growth of a node's memory", "rss_growth_mb", "MB"),
         ("reads sent", "reads_offered_per_s", "/s"),
@@ -213,6 +214,11 @@ def format_overload(records: Records) -> str:
     )
     lines = ([title, show(get(records, "overload", key), unit)] for title, key, unit in rows)
     return format_rows([["result", "value"], *lines])
+
+
+def format_recovery(records: Records) -> str:
+    results = get(records, "recovery")
+    return recovery.format_table(results) if results else f"Recovery: {MISSING}."
 
 
 def format_idle(records: Records) -> str:
@@ -242,10 +248,10 @@ def format_growth(records: Records) -> str:
 
 def format_parts(records: Records) -> str:
     lines = (
-        [name, f"`{one['command']}`", f"{one['took_s']} s", f"{one['cpu_busy_percent']} %"]
+        [name, f"`{one['command']}`", one["commit"], f"{one['cpu_busy_percent']} %"]
         for name, one in records.items()
     )
-    return format_rows([["part", "`./scripts/bench`", "took", "all cores busy"], *lines])
+    return format_rows([["part", "`./scripts/bench`", "commit", "all cores busy"], *lines])
 
 
 def format_headline(records: Records) -> str:
@@ -281,6 +287,10 @@ def format_headline(records: Records) -> str:
             value("outage.failed_requests"),
             "",
         ],
+        "roles lost by 800 primaries in 12 faults of one node": [
+            value("recovery.roles_lost"),
+            f"etcd {value('recovery.etcd.roles_lost')}, at five times the lease",
+        ],
         "CPU per heartbeat, 1,000 members, TLS": compare(
             "members-tls.{}.cpu_ms_per_heartbeat", etcd, "ms"
         ),
@@ -301,6 +311,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "heartbeats": format_heartbeats,
     "writes": format_writes,
     "overload": format_overload,
+    "recovery": format_recovery,
     "idle": format_idle,
     "growth": format_growth,
     "parts": format_parts,
