@@ -15,6 +15,7 @@ import pytest
 PROGRAMS = {
     # Name: (program, Debian package).
     "arping": ("arping", "iputils-arping"),
+    "cc": ("cc", "gcc"),
     "chromium": ("chromium", "chromium"),
     "haproxy": ("haproxy", "haproxy"),
     "ip": ("ip", "iproute2"),

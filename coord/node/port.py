@@ -6,7 +6,7 @@ loop: `state` is consistent between two awaits, and must not be modified.
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Event
@@ -35,8 +35,7 @@ class MemberFacts:
     """The result of the last probe of its address, if its group has probes enabled."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Header:
+class Header(NamedTuple):
     """The fields of every response's ResponseHeader."""
 
     cluster_id: str

@@ -23,6 +23,7 @@ import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
+from coord.client import hedging
 from coord.client.endpoints import BACKOFF_MS
 from coord.client.stream import READ_S, SPARE_IDLE_MS, UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
@@ -124,7 +125,7 @@ class Member:
         self.shared, self.number = shared, number
         self._loop = asyncio.get_running_loop()
         self._session = b""
-        self._lease_s = self._heartbeat_s = self._deadline_s = 0.0
+        self._lease_s = self._heartbeat_s = self._deadline_s = self._latest_hedge_s = 0.0
         self._sequence = self._term = self._roles_index = self._roles_mark = self._failures = 0
         self._sent: dict[int, float] = {}
         """When each unacknowledged heartbeat was sent."""
@@ -210,6 +211,7 @@ class Member:
         self._sent[self._sequence] = time.monotonic()
         self._sent.pop(self._sequence - 100, None)
         request = member_pb2.SessionRequest()
+        request.beats.accept_waiting = True
         beat = request.beats.beats.add(
             session_id=self._session,
             sequence=self._sequence,
@@ -220,19 +222,27 @@ class Member:
             beat.taken.add(slot=0, term=self._term)
         stream.send(request)
         if self._hedge is None:
-            self._hedge_in(self._heartbeat_s / 2)
+            now_ms, lease = round(1000 * time.monotonic()), self._lease()
+            first_ms = hedging.first_attempt_ms(lease, now_ms, len(self.shared.endpoints))
+            self._latest_hedge_s = hedging.latest_start_ms(lease, first_ms) / 1000
+            self._hedge_in((first_ms - now_ms) / 1000)
+
+    def _lease(self) -> hedging.Lease:
+        ends_s = self._deadline_s or time.monotonic() + self._lease_s
+        length_ms, heartbeat_ms = round(1000 * self._lease_s), round(1000 * self._heartbeat_s)
+        return hedging.Lease(round(1000 * ends_s), length_ms, heartbeat_ms, failsafe=False)
 
     def _hedge_in(self, wait_s: float) -> None:
         self._hedge = self._loop.call_later(wait_s, self._send_hedge, time.monotonic() + wait_s)
 
     def _send_hedge(self, due_s: float) -> None:
         """Asks a second node. Like the SDK on a shared connection, it waits while this process is
-        late or the node answers other members, but only until the lease is nearly over."""
+        late or the node is alive, but only until a third of the lease is left."""
         now_s, half_s = time.monotonic(), self._heartbeat_s / 2
         late = now_s - due_s > READ_S
         answering = self._main and now_s - self.shared.answered_s[self._main.node] < half_s
-        if late or (answering and self._deadline_s - now_s > half_s):
-            self._hedge_in(half_s / 2)
+        if (late or answering) and self._latest_hedge_s - now_s > READ_S:
+            self._hedge_in(min(half_s / 2, self._latest_hedge_s - now_s))
         elif self._main and self._session:
             self._hedge_in(self._heartbeat_s)
             self._spare = self._spare or Stream(self, self._main.node + 1)

@@ -1,7 +1,8 @@
 """Members of coord that only send heartbeats, one or several on each connection.
 
 As in the SDK, a lease runs from when its heartbeat was sent, a broken stream is resumed on the next
-node, and a second node is asked when the first is silent for half an interval.
+node, and a second node is asked when the first is silent for half an interval, or for a whole one if
+it has said that it is waiting. Unlike the SDK, it tries no third path.
 
 For the arguments, see `generators.sessions.run_members`.
 """
@@ -39,7 +40,7 @@ class Stream(Connection):
         self._streams: list[Unsent] = []
         """The open streams, at most two. Heartbeats go to the first."""
         self._has_spare = False
-        self._answered_s = 0.0
+        self._answered_s = self._waiting_s = 0.0
 
     def backoff_s(self, failures: int) -> float:
         # Each node is tried once before the first wait.
@@ -71,10 +72,12 @@ class Stream(Connection):
             self._send_beats(self._streams[0])
             self.loop.call_later(self.stats.lease_s / 6, self._hedge, time.monotonic())
 
-    def _hedge(self, sent_s: float) -> None:
+    def _hedge(self, sent_s: float, patient: bool = True) -> None:
         if self._answered_s >= sent_s:
             return
-        if len(self._streams) > 1:
+        if patient and self._waiting_s >= sent_s:
+            self.loop.call_later(self.stats.lease_s / 6, self._hedge, sent_s, False)
+        elif len(self._streams) > 1:
             self._send_beats(self._streams[1])
         elif not self._has_spare:
             self._has_spare = True
@@ -96,7 +99,7 @@ class Stream(Connection):
         if beats:
             self._sequence, self._sent[sequence] = sequence, time.monotonic()
             self._sent.pop(sequence - 100, None)
-            send(unsent, beats=member_pb2.Beats(beats=beats))
+            send(unsent, beats=member_pb2.Beats(beats=beats, accept_waiting=True))
 
     def _handle(self, unsent: Unsent, response: member_pb2.SessionResponse) -> None:
         match response.WhichOneof("kind"):
@@ -106,6 +109,8 @@ class Stream(Connection):
                 self._answered_s = time.monotonic()
                 for ack in response.acks.acks:
                     self._handle_ack(ack)
+            case "waiting":
+                self._waiting_s = time.monotonic()
             case "opened":
                 number = parse_number(response.opened.member)
                 self._sessions[response.opened.session_id] = number
