@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from coord.core.ids import NodeName
+from coord.engine.window import MIN_BYTES, SLOWEST_BYTES_PER_S
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, TooMuch, Unavailable
 
 REQUESTS_MAX = 20_000
@@ -21,7 +22,8 @@ IN_FLIGHT_MAX = 64
 handles all that it receives in one step, at a few tenths of a ms each. Thousands of members joining
 at once would stall it until it loses leadership, and then stall its successor."""
 RESEND_MS = 1000
-"""A request without an answer is resent at this interval."""
+"""A request without an answer is resent at this interval, plus the time that it and those before it
+need on a slow link if they are large. Each copy would become another log entry."""
 DECLINED_MS = 100
 """After a NotLeader answer, the same node is retried after this delay, which doubles each time,
 unless another leader is known by then. An election takes longer than the first delay, and retrying
@@ -129,13 +131,15 @@ class PendingRequests:
 
     def requests_due(self, leader: NodeName, now_ms: int) -> list[tuple[str, bytes]]:
         """The requests to send to this leader now. Marks them as sent."""
-        due = []
+        due, transfer_ms = [], 0
         for request_id, request in islice(self._requests.items(), IN_FLIGHT_MAX):
+            if len(request.command) > MIN_BYTES:
+                transfer_ms += 1000 * len(request.command) // SLOWEST_BYTES_PER_S
             if request.sent_to == leader and now_ms - request.sent_ms < self.resend_ms:
                 continue
             if request.sent_to != leader:
                 request.pause_ms = DECLINED_MS
-            request.sent_to, request.sent_ms = leader, now_ms
+            request.sent_to, request.sent_ms = leader, now_ms + transfer_ms
             request.unanswered += 1
             due.append((request_id, request.command))
         return due

@@ -48,6 +48,14 @@ _SET_NODES = command_pb2.Command(set_nodes={}).SerializeToString()[:-1]
 """The prefix of every encoded SetNodes: its field tag, which no other command has."""
 
 
+_RENEW = command_pb2.Command(renew={}).SerializeToString()[:-1]
+
+
+def is_renewal(stored: bytes, start: int = 0) -> bool:
+    """Whether the command at offset `start` is a Renew, without decoding it."""
+    return stored.startswith(_RENEW, start)
+
+
 def peek_roster(stored: bytes, start: int = 0) -> Roster | None:
     """The configuration that the command at offset `start` sets. For other commands it returns None
     without decoding them."""

@@ -84,8 +84,8 @@ class RaftCore(Protocol):
         """Sends appends with the next tick instead of waiting for the heartbeat interval."""
         ...
 
-    def pause_peer(self, peer: NodeName) -> None:
-        """Ends the current round of sending for this peer. Call it only while the core sends."""
+    def set_next_index(self, peer: NodeName, next_index: int) -> None:
+        """The entries before this one have been sent to the peer."""
         ...
 
     def handle_ack(self, peer: NodeName, index: int) -> None:

@@ -9,19 +9,27 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from coord.engine.raft.snapshot_transfer import SnapshotSender
+from coord.engine.raft.snapshot_transfer import EntrySender, Transfer
+from coord.engine.window import SLOWEST_BYTES_PER_S, Window
 
 IN_FLIGHT_BYTES = 8 << 20
-"""The limit on entries in flight to one follower: enough for 10 Gbit/s over 6 ms, and small enough
-that a slow node never overflows the link's queue."""
+"""The limit on all entries in flight to one follower, of which the window limits only bulk data. It
+is small enough that a slow node never overflows the link's queue."""
 IN_FLIGHT_MESSAGES = 512
 """At one append per step and follower this is more than 100 ms of a busy leader."""
 
 
-class _Sent(NamedTuple):
+class Sent(NamedTuple):
     sequence: int
     at_s: float
     size: int
+    bulk: int
+    """How much of `size` counts against the window."""
+    queued_s: float
+    """How long the bulk data up to this message can take on a slow link."""
+    transfer: Transfer | None
+    end: int
+    """The bytes of `transfer` that the follower has after this message."""
 
 
 @dataclass(slots=True)
@@ -29,11 +37,17 @@ class Progress:
     """One follower's progress during one leader's term."""
 
     last_contact_s: float
-    """The send time of the newest message that the follower has replied to."""
+    """The send time of the newest message that the follower has replied to, plus the time that it
+    may have waited behind bulk data."""
     sequence: int = 0
-    sending: SnapshotSender | None = None
-    """The snapshot being sent, if the follower's log ends before the leader's begins."""
-    _in_flight: deque[_Sent] = field(default_factory=deque)
+    window: Window = field(default_factory=Window)
+    large_entry: EntrySender | None = None
+    """The entry that is being sent in parts."""
+    takes_parts: bool = True
+    """False: the follower runs a release that needs every entry in one message."""
+    prefers_log_to: int = 0
+    """The index of a snapshot that is known to be no shortcut for this follower."""
+    _in_flight: deque[Sent] = field(default_factory=deque)
     _in_flight_bytes: int = 0
     _repaired_at: int = 0
 
@@ -44,32 +58,68 @@ class Progress:
             self._in_flight_bytes >= IN_FLIGHT_BYTES or len(self._in_flight) >= IN_FLIGHT_MESSAGES
         )
 
-    def record_send(self, now_s: float, size: int = 0) -> int:
-        """Records a message with `size` bytes of entries and returns its sequence number."""
+    def may_send(self, transfer: Transfer) -> bool:
+        return transfer.offset < transfer.size and self.window.room > 0 and not self.full
+
+    def record_send(
+        self, now_s: float, size: int = 0, *, bulk: int = 0, transfer: Transfer | None = None
+    ) -> int:
+        """Records a message with `size` bytes of data and returns its sequence number."""
         self.sequence += 1
         if len(self._in_flight) >= 2 * IN_FLIGHT_MESSAGES:
-            self._in_flight_bytes -= self._in_flight.popleft().size
-        self._in_flight.append(_Sent(self.sequence, now_s, size))
+            self._forget_oldest()
         self._in_flight_bytes += size
+        self.window.record_send(bulk)
+        queued_s = self.window.in_flight / SLOWEST_BYTES_PER_S
+        end = transfer.offset if transfer else 0
+        self._in_flight.append(Sent(self.sequence, now_s, size, bulk, queued_s, transfer, end))
         return self.sequence
 
-    def record_reply(self, sequence: int) -> None:
-        """Links preserve order, so earlier messages have either arrived too or are lost."""
-        while self._in_flight and self._in_flight[0].sequence <= sequence:
-            sent = self._in_flight.popleft()
-            self._in_flight_bytes -= sent.size
-            if sent.sequence == sequence:
-                self.last_contact_s = max(self.last_contact_s, sent.at_s)
+    def record_piece(self, now_s: float, transfer: Transfer, size: int) -> int:
+        return self.record_send(now_s, size, bulk=size, transfer=transfer)
 
-    def may_rewind(self, sequence: int) -> bool:
-        """True once per repair: rejections of messages that were sent before it are ignored."""
+    def expect_silence(self, now_s: float) -> None:
+        """The follower cannot reply until a large message has arrived, and counts as alive until
+        then. If it is dead, the transport closes its link."""
+        self.last_contact_s = now_s + self.window.in_flight / SLOWEST_BYTES_PER_S
+
+    def record_reply(self, sequence: int, now_s: float, disk_s: float = 0.0) -> Sent | None:
+        """Returns the answered message. `disk_s`: the time that syncs add to an append.
+
+        Links preserve order, so earlier messages have either arrived too or are lost.
+        """
+        sent = None
+        while self._in_flight and self._in_flight[0].sequence <= sequence:
+            sent = self._forget_oldest()
+        if sent is None or sent.sequence != sequence:
+            return None
+        self.last_contact_s = max(self.last_contact_s, min(now_s, sent.at_s + sent.queued_s))
+        if not self.window.in_flight:
+            self.last_contact_s = min(self.last_contact_s, now_s)
+        self.window.record_reply(sent.at_s, now_s, disk_s if sent.size and not sent.end else 0.0)
+        return sent
+
+    def _forget_oldest(self) -> Sent:
+        sent = self._in_flight.popleft()
+        self._in_flight_bytes -= sent.size
+        self.window.in_flight -= sent.bulk
+        return sent
+
+    def may_resume(self, sequence: int) -> bool:
+        """True once per repair: replies to messages that were sent before it are ignored."""
         if sequence <= self._repaired_at:
             return False
-        self.clear_in_flight()
+        self._repaired_at = self.sequence
         return True
 
-    def clear_in_flight(self) -> None:
-        """Discards everything in flight: the follower cannot use it, or the link broke."""
-        self._repaired_at = self.sequence
-        self._in_flight.clear()
-        self._in_flight_bytes = 0
+    def may_rewind(self, sequence: int) -> bool:
+        """As `may_resume`, for a rejection. The useless messages still occupy the link."""
+        if not self.may_resume(sequence):
+            return False
+        self.large_entry, self.prefers_log_to = None, 0
+        return True
+
+    def reconnected(self, now_s: float) -> "Progress":
+        """The progress on a new link: all in flight is lost, and the path or release may differ."""
+        contact_s = min(self.last_contact_s, now_s)
+        return Progress(contact_s, self.sequence, _repaired_at=self.sequence)

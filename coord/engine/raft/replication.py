@@ -25,7 +25,8 @@ from coord.engine.raft.core import RaftCore
 from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import UNKNOWN, Membership
 from coord.engine.raft.progress import Progress
-from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotReceiver, SnapshotSender
+from coord.engine.raft.sending import Sender
+from coord.engine.raft.snapshot_transfer import EntryReceiver, OutgoingSnapshot, SnapshotReceiver
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
@@ -35,6 +36,8 @@ from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
 
 REPLIES = ("append_reply", "vote_reply")
+OFFER_AFTER_S = 0.02
+"""By then a leader has acted on a rejection, and a small chunk has usually arrived."""
 
 
 class Replicator:
@@ -51,6 +54,7 @@ class Replicator:
         self.ready = Ready()
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         """The newest saved snapshot, for followers that need one. Never reset to None (D21)."""
+        self.sender = Sender(journal, clock, self._send, lambda: self.outgoing_snapshot)
         self.name = name
         self.membership = membership
         self.journal = journal
@@ -64,12 +68,17 @@ class Replicator:
         self.transferee: NodeName | None = None
         self._transfer_deadline_s = 0.0
         self._receiver = SnapshotReceiver()
+        self._parts = EntryReceiver()
+        self._replied: dict[NodeName, None] = {}
+        """The followers whose replies in this step may have made room for more."""
+        self._offer: tuple[float, int, int] | None = None
+        """When to send `_offer_to_resume`, and the term and sequence of the rejected append."""
         self.installed: Snapshot | None = None
         """A snapshot received from the leader that is not on this node's disk yet."""
 
     def attach_core(self, core: RaftCore) -> None:
         """Completes construction. The core is created second, because it refers to this object."""
-        self.core = self.elections.core = core
+        self.core = self.elections.core = self.sender.core = core
         self._sync_members(Roster())
         self._start_index = LogIndex(0 if self.journal.abstaining else self.journal[-1][1])
 
@@ -91,6 +100,7 @@ class Replicator:
                     self.ready.dropped.append(number)
                     continue
                 index = LogIndex(self.core.append(command))
+                self.sender.on_append()
                 self.ready.placed.append((number, index, self.core.term()))
                 self.ready.appended.append((index, self.core.term()))
                 if roster is not None:
@@ -101,6 +111,12 @@ class Replicator:
         self.elections.before_tick()
         self.core.tick()
         self.elections.after_tick()
+        for peer in self._replied:
+            if self.core.is_leader() and self.core.is_connected(peer):
+                self.sender.send(peer, self.progress[peer], heartbeat=False)
+        self._replied.clear()
+        self.sender.end_step()
+        self._offer_to_resume(now_s)
         self.ready.committed, self.core.committed = self.core.committed, []
 
     def _expect_replies(self) -> None:
@@ -155,11 +171,6 @@ class Replicator:
 
     def on_core_message(self, peer: NodeName, message: dict[str, Any]) -> None:
         match message["type"]:
-            case "append_entries":
-                entries = message["entries"]
-                self._send_append(peer, message["prevLogIdx"], message["prevLogTerm"], entries)
-                if entries and self.progress[peer].full:
-                    self.core.pause_peer(peer)
             case "request_vote":
                 self.elections.request_vote(peer)
             case "response_vote":
@@ -169,42 +180,16 @@ class Replicator:
                     f"PySyncObj sent a message of type {other}, which coord never uses"
                 )
 
-    def _send_append(
-        self, peer: NodeName, previous: int, previous_term: int, entries: list[validation.LogEntry]
-    ) -> None:
-        size = sum(len(command) for command, _, _ in entries)
-        append = peer_pb2.Append(
-            previous_index=previous,
-            previous_term=previous_term,
-            commit_index=self.core.commit_index(),
-            sequence=self.progress[peer].record_send(self._clock.engine_s(), size),
-            acked_index=self.core.match_index(peer),
-        )
-        for command, index, raft_term in entries:
-            append.entries.add(index=index, raft_term=raft_term, command=command)
-        self._send(peer, append=append)
+    def send_to_followers(self) -> None:
+        for peer in self.membership.others:
+            if self.core.is_connected(peer):
+                self.sender.send(peer, self.progress[peer], heartbeat=True)
+        self._replied.clear()
 
-    def can_send_entries(self, peer: NodeName) -> bool:
-        """The peer is below its in-flight limit, and its next entry is still in the log."""
-        return self.core.next_index(peer) > self.journal[0][1] and not self.progress[peer].full
-
-    def send_heartbeat(self, peer: NodeName) -> None:
-        """For a follower that gets no entries now: an empty append, or a snapshot chunk."""
-        next_index = self.core.next_index(peer)
-        if next_index > self.journal[0][1]:
-            self.progress[peer].sending = None
-            previous = self.journal[next_index - 1 - self.journal[0][1]]
-            self._send_append(peer, previous[1], previous[2], [])
-            return
-        progress = self.progress[peer]
-        if self.outgoing_snapshot is None:
-            raise BrokenInvariant(f"{peer} needs a snapshot, but the log was compacted without one")
-        if progress.sending is None:
-            progress.sending = SnapshotSender(self.outgoing_snapshot)
-        sequence = progress.record_send(self._clock.engine_s())
-        chunk = progress.sending.chunk(sequence)
-        chunk.acked_index = self.core.match_index(peer)
-        self._send(peer, snapshot_chunk=chunk)
+    def oldest_needed(self, index: int) -> int:
+        """The oldest entry that a follower which is catching up needs, at most `index`."""
+        following = self._recent(self.membership.others, self._reply_timeout_s())
+        return self.sender.oldest_needed(following, index)
 
     def _send(self, peer: NodeName, raft_term: int = 0, **kind: Any) -> None:
         if self.core.is_connected(peer):
@@ -226,9 +211,7 @@ class Replicator:
                 self.elections.on_leader_disconnected()
         if peer not in self.membership.others:
             return
-        progress = self.progress[peer]
-        progress.clear_in_flight()
-        progress.sending = None
+        self.progress[peer] = self.progress[peer].reconnected(self._clock.engine_s())
         if self.core.is_leader():
             # Resume after the match index. If that is unknown, the peer's reply corrects it.
             matched = self.core.match_index(peer)
@@ -266,17 +249,27 @@ class Replicator:
         ):
             return
         self._check_rollback(raft_term, append.acked_index)
-        result = validation.match_append(self.journal, self._known_committed(), append)
+        has_part = append.HasField("part")
+        whole = self._parts.add(self.journal, append) if has_part else append
+        result = validation.match_append(self.journal, self._known_committed(), whole)
         if isinstance(result, validation.LogMismatch):
             self._follow(peer, raft_term, None)
             reply = peer_pb2.AppendReply(
                 reset=True, next_index=result.index + 1, conflict_term=result.raft_term
             )
+            if self._receiver.received_bytes:
+                self._offer = (self._clock.engine_s() + OFFER_AFTER_S, raft_term, append.sequence)
         else:
             self._follow(peer, raft_term, result)
             self._update_membership(result.entries)
             self.ready.appended += [(LogIndex(index), term) for _, index, term in result.entries]
             reply = peer_pb2.AppendReply(success=True, next_index=result.acked_index + 1)
+            if has_part:
+                reply.part_bytes = self._parts.received_bytes
+            if result.entries:
+                reply.sync_ms = self.journal.last_sync_ms
+                self._receiver.reset()
+                self._parts.reset()
         reply.sequence = append.sequence
         self._send(peer, append_reply=reply)
 
@@ -308,7 +301,9 @@ class Replicator:
         if raft_term != self._term() or not self.core.is_leader():
             return
         progress = self.progress[peer]
-        progress.record_reply(reply.sequence)
+        # An append can wait for two syncs of the follower, and its reply for one of this node.
+        disk_ms = 2 * (reply.sync_ms or self.journal.last_sync_ms) + self.journal.last_sync_ms
+        sent = progress.record_reply(reply.sequence, self._clock.engine_s(), disk_ms / 1000)
         self.core.set_last_response(peer, progress.last_contact_s)
         if reply.success:
             self.core.handle_ack(peer, reply.next_index - 1)
@@ -319,13 +314,10 @@ class Replicator:
                 self.journal, reply.next_index - 1, reply.conflict_term
             )
             self.core.rewind(peer, next_index)
-        if progress.sending and progress.sending.record_reply(reply.sequence, reply.snapshot_bytes):
-            if reply.success:
-                progress.sending = None
-            else:
-                self.send_heartbeat(peer)
+        if sent is not None:
+            self.sender.on_reply(peer, progress, sent, reply)
         if self.core.next_index(peer) <= self.journal[-1][1]:
-            self.core.send_soon()
+            self._replied[peer] = None
 
     # ---- heartbeat fast path ----
 
@@ -347,7 +339,7 @@ class Replicator:
                 return True, self._reply_to_heartbeat(peer, message)
             case "append_reply" if self._is_idle_reply(peer, message):
                 reply, progress = message.append_reply, self.progress[peer]
-                progress.record_reply(reply.sequence)
+                progress.record_reply(reply.sequence, self._clock.engine_s())
                 self.core.set_last_response(peer, progress.last_contact_s)
                 self.core.handle_ack(peer, reply.next_index - 1)
                 return True, None
@@ -383,7 +375,6 @@ class Replicator:
             and message.raft_term == core.term()
             and reply.next_index - 1 <= core.commit_index()
             and progress is not None
-            and progress.sending is None
             and self.transferee is None
             and core.next_index(peer) > self.journal[-1][1]
             and self.membership.accepts_reply(peer, message.since)
@@ -402,7 +393,6 @@ class Replicator:
         """Chooses the transferee; later steps carry out the transfer. False: no peer qualifies."""
         if not self.core.is_leader():
             return False
-        now_s = self._clock.engine_s()
         eligible = [
             peer
             for peer in self._recent(self.membership.voters, self._reply_timeout_s())
@@ -412,9 +402,12 @@ class Replicator:
         ]
         if not eligible:
             return False
-        self.transferee = max(eligible, key=lambda peer: (self.core.match_index(peer), peer))
-        self._transfer_deadline_s = now_s + self._election_min_s
+        self.start_transfer(max(eligible, key=lambda peer: (self.core.match_index(peer), peer)))
         return True
+
+    def start_transfer(self, peer: NodeName) -> None:
+        self.transferee = peer
+        self._transfer_deadline_s = self._clock.engine_s() + self._election_min_s
 
     def _continue_transfer(self, now_s: float) -> None:
         """Sends TimeoutNow once the transferee has caught up. Proposals are dropped until then, so
@@ -436,6 +429,7 @@ class Replicator:
         self._check_rollback(raft_term, chunk.acked_index)
         validation.check_snapshot(self.journal, self._known_committed(), chunk)
         self._follow(peer, raft_term, None)
+        self._offer = None
         reply = peer_pb2.AppendReply(sequence=chunk.sequence)
         if not validation.needs_snapshot(self.journal, self.core.commit_index(), chunk):
             self._receiver.reset()
@@ -447,6 +441,17 @@ class Replicator:
                 self._install(snapshot)
                 reply.success, reply.next_index = True, snapshot.index + 1
         self._send(peer, append_reply=reply)
+
+    def _offer_to_resume(self, now_s: float) -> None:
+        """A leader of an earlier release answers a rejection with the snapshot's first MiB. On a
+        slow link it loses its term before the reply tells it where to continue, so reply ahead."""
+        if self._offer is None or now_s < self._offer[0]:
+            return
+        (_, raft_term, rejected), self._offer = self._offer, None
+        if raft_term == self._term() and (leader := self.core.leader()):
+            received = self._receiver.received_bytes
+            reply = peer_pb2.AppendReply(sequence=rejected + 1, snapshot_bytes=received)
+            self._send(leader, append_reply=reply)
 
     def _install(self, snapshot: Snapshot) -> None:
         validation.reset_to_snapshot(self.journal, snapshot)

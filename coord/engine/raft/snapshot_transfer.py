@@ -1,19 +1,20 @@
-"""Sends a snapshot to a follower whose log ends before the leader's begins (InstallSnapshot).
+"""Transfers in pieces: of a snapshot (InstallSnapshot), and of one large entry.
 
-One chunk is in flight at a time. The follower's reply states how many bytes it has, and the next
-chunk starts there. So a lost or repeated chunk, or a new leader with the same snapshot, needs no
-restart. The snapshot is used only when it is complete and its digest matches (D3).
+Each reply states how many bytes the follower has, and the sender continues from there if that is
+not what it expected. So a lost or repeated piece, a new connection, or a new leader with the same
+data needs no restart. A snapshot is used only when it is complete and its digest matches (D3).
 """
 
 import zlib
 from dataclasses import dataclass, replace
 from hashlib import sha256
 
+from coord.engine.raft.validation import Log, LogEntry, entry_at
 from coord.engine.storage.snapshot import Snapshot
+from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.store.v1 import peer_pb2
 
-CHUNK_BYTES = 1 << 20
-"""Small enough not to delay the heartbeats queued behind it: 10 ms at 1 Gbit/s."""
+CHUNK_BYTES = PIECE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,10 @@ class OutgoingSnapshot:
         size, digest = len(payload), sha256(payload).digest()
         starts = range(0, size, CHUNK_BYTES)
         parts = tuple(zlib.compress(payload[start : start + CHUNK_BYTES], 1) for start in starts)
+        if len(snapshot.command) > MIN_BYTES:
+            # A chunk cannot split it. Without the entry before it, it is the first of the
+            # follower's log, and a log's first entry is neither applied nor sent.
+            snapshot = replace(snapshot, previous_index=0, previous_term=0, command=b"")
         return cls(replace(snapshot, payload=b""), size, parts, digest)
 
     def payload(self, start: int) -> bytes:
@@ -43,74 +48,115 @@ class OutgoingSnapshot:
         return zlib.decompress(self.parts[start // CHUNK_BYTES])[start % CHUNK_BYTES :]
 
 
-@dataclass(slots=True)
-class SnapshotSender:
-    """The transfer of one snapshot to one follower."""
+class Transfer:
+    """The position of a sender in `size` bytes that bring one follower to log index `index`."""
 
-    outgoing: OutgoingSnapshot
-    received_bytes: int = 0
-    in_flight: int = 0
-    """The sequence number of the chunk in flight; 0: none."""
+    def __init__(self, index: int, size: int) -> None:
+        self.index = index
+        self.size = size
+        self.offset = 0
 
-    def chunk(self, sequence: int) -> peer_pb2.SnapshotChunk:
-        """The next chunk. While one is in flight it is empty, and serves as a heartbeat."""
-        snapshot = self.outgoing.snapshot
-        data = b""
-        if not self.in_flight:
-            self.in_flight = sequence
-            data = self.outgoing.payload(self.received_bytes)
-        is_last = self.received_bytes + len(data) == self.outgoing.size
+    def resume_at(self, received_bytes: int) -> None:
+        self.offset = min(received_bytes, self.size)
+
+
+class SnapshotSender(Transfer):
+    def __init__(self, outgoing: OutgoingSnapshot, now_s: float = 0.0) -> None:
+        super().__init__(outgoing.snapshot.index, outgoing.size)
+        self.outgoing = outgoing
+        self.used_s = now_s
+
+    def chunk(self, size: int) -> peer_pb2.SnapshotChunk:
+        """The next chunk, of at most `size` bytes. An empty one serves as a heartbeat."""
+        snapshot, offset = self.outgoing.snapshot, self.offset
+        data = self.outgoing.payload(offset)[:size] if size else b""
+        self.offset += len(data)
+        is_last = self.offset == self.size
         return peer_pb2.SnapshotChunk(
             last_index=snapshot.index,
             last_term=snapshot.raft_term,
             previous_index=snapshot.previous_index,
             previous_term=snapshot.previous_term,
             last_command=snapshot.command if is_last else b"",
-            offset=self.received_bytes,
-            total_bytes=self.outgoing.size,
+            offset=offset,
+            total_bytes=self.size,
             data=data,
             digest=self.outgoing.digest,
-            sequence=sequence,
             nodes=snapshot.nodes if is_last else b"",
         )
 
-    def record_reply(self, sequence: int, received_bytes: int) -> bool:
-        """True if the next chunk may be sent, because the last one has arrived or was lost."""
-        if not self.in_flight or sequence < self.in_flight:
-            return False
-        self.in_flight = 0
-        self.received_bytes = min(received_bytes, self.outgoing.size)
-        return True
+
+class EntrySender(Transfer):
+    def __init__(self, entry: LogEntry) -> None:
+        self._command, index, self._raft_term = entry
+        super().__init__(index, len(self._command))
+
+    def part(self, size: int) -> peer_pb2.EntryPart:
+        """The next part, of at most `size` bytes. An empty one serves as a heartbeat."""
+        offset, data = self.offset, self._command[self.offset : self.offset + size]
+        self.offset += len(data)
+        return peer_pb2.EntryPart(
+            raft_term=self._raft_term, offset=offset, total_bytes=self.size, data=data
+        )
 
 
 def is_intact(payload: bytes, digest: bytes) -> bool:
     return sha256(payload).digest() == digest
 
 
-class SnapshotReceiver:
-    """Reassembles a snapshot from its chunks. Holds at most one at a time."""
+class _Receiver:
+    """Reassembles data from its pieces. Holds at most one transfer at a time."""
 
     def __init__(self) -> None:
-        self._identity: tuple[int, int, int, bytes] | None = None
+        self._identity: tuple[object, ...] = ()
         self._data = bytearray()
 
     @property
     def received_bytes(self) -> int:
         return len(self._data)
 
-    def add(self, chunk: peer_pb2.SnapshotChunk) -> Snapshot | None:
-        """Returns the snapshot once it is complete and its digest matches."""
-        identity = (chunk.last_index, chunk.last_term, chunk.total_bytes, chunk.digest)
+    def _add(
+        self, identity: tuple[object, ...], piece: peer_pb2.SnapshotChunk | peer_pb2.EntryPart
+    ) -> bytes | None:
         if identity != self._identity:
             self._identity = identity
             self._data = bytearray()
-        if chunk.offset == len(self._data):
-            self._data += chunk.data
-        if len(self._data) < chunk.total_bytes:
+        if piece.offset == len(self._data):
+            self._data += piece.data
+        if len(self._data) < piece.total_bytes:
             return None
-        payload = bytes(self._data)
+        data = bytes(self._data)
         self.reset()
-        if not is_intact(payload, chunk.digest):
+        return data
+
+    def reset(self) -> None:
+        self._identity = ()
+        self._data = bytearray()
+
+
+class EntryReceiver(_Receiver):
+    def add(self, log: Log, append: peer_pb2.Append) -> peer_pb2.Append:
+        """Takes the append's part. Returns the ordinary append that it amounts to."""
+        index, raft_term = append.previous_index + 1, append.part.raft_term
+        result = peer_pb2.Append(
+            previous_index=append.previous_index,
+            previous_term=append.previous_term,
+            commit_index=append.commit_index,
+        )
+        local = entry_at(log, index)
+        if index < log[0][1] or (local is not None and local[2] == raft_term):
+            result.previous_index, result.previous_term = index, raft_term
+        elif command := self._add((index, raft_term), append.part):
+            result.entries.add(index=index, raft_term=raft_term, command=command)
+        return result
+
+
+class SnapshotReceiver(_Receiver):
+    def add(self, chunk: peer_pb2.SnapshotChunk) -> Snapshot | None:
+        """Returns the snapshot once it is complete and its digest matches."""
+        identity = (chunk.last_index, chunk.last_term, chunk.total_bytes, chunk.digest)
+        payload = self._add(identity, chunk)
+        if payload is None or not is_intact(payload, chunk.digest):
             return None
         return Snapshot(
             index=chunk.last_index,
@@ -121,7 +167,3 @@ class SnapshotReceiver:
             payload=payload,
             nodes=chunk.nodes,
         )
-
-    def reset(self) -> None:
-        self._identity = None
-        self._data = bytearray()

@@ -1,7 +1,7 @@
 """The adapter for PySyncObj, and the only module that imports it.
 
-`SyncObj` subclasses the library's class to implement `RaftCore`. It keeps the election, the sending
-of entries and the commit rule, and disables or replaces the rest. `SyncObjEngine` is the complete
+`SyncObj` subclasses the library's class to implement `RaftCore`. It keeps the election, the timing
+of appends and the commit rule, and disables or replaces the rest. `SyncObjEngine` is the complete
 `coord.engine.port.Engine` built on it. D-numbers refer to the defects listed in docs/raft.md.
 """
 
@@ -21,7 +21,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import Contradiction, Entry, RaftRole
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper, current
-from coord.engine.raft.validation import CONTRADICTION_REMEDY, LogEntry, LogMatch
+from coord.engine.raft.validation import CONTRADICTION_REMEDY, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
@@ -34,11 +34,6 @@ DIGEST = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 """sha256 of the library's syncobj.py. Private methods are overridden here, so any other source
 needs a new review and a run of all tests of this package."""
 
-BATCH_BYTES = 2 << 20
-"""The size limit of one append, which its last entry may exceed. It is far above the largest
-command, so that the library never splits an entry (D7)."""
-BATCH_ENTRIES = 1024
-"""Also limits an append, because small entries cost time by number and not by size."""
 COMMITTED_PER_STEP = 2048
 """Applying this many takes about 40 ms. Later steps return the rest, with heartbeats between."""
 
@@ -118,7 +113,6 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
             connectionTimeout=longest_s,
             appendEntriesPeriod=settings.append_period_ms / 1000,
             appendEntriesUseBatch=True,
-            appendEntriesBatchSizeBytes=BATCH_BYTES,
             useFork=False,
         )
         super().__init__(
@@ -231,6 +225,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__raftNextIndex[node] = max(next_index, self.__raftMatchIndex[node] + 1)
         self.send_soon()
 
+    def set_next_index(self, peer: NodeName, next_index: int) -> None:
+        self.__raftNextIndex[self.peers[peer]] = next_index
+
     def reset_match_index(self, peer: NodeName) -> None:
         self.__raftMatchIndex[self.peers[peer]] = 0
 
@@ -299,40 +296,15 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self._replicator.on_become_leader((no_op, self.__raftCurrentTerm))
         super().__onBecomeLeader()
 
-    def __getEntries(  # noqa: N802
-        self, first: int | None, count: int | None = None, size: int | None = None
-    ) -> list[LogEntry]:
-        """With a size limit the library would copy the whole rest of the log first."""
-        entries = super().__getEntries(first, count if size is None else BATCH_ENTRIES, size)
-        return list(entries)
-
     def __sendNextNodeIdx(self, *_: Any, **__: Any) -> None:  # noqa: N802
         """The replicator replies instead: only it knows how far the logs match (D5, D6)."""
 
     def __sendAppendEntries(self) -> None:  # noqa: N802
-        """The library sends everything at once and cannot send coord's snapshots. So it sees a
-        follower as disconnected if that is at its in-flight limit, up to date, or needs a
-        snapshot."""
-        linked: set[_Peer] = self.__connectedNodes  # type: ignore[has-type]
-        connected = [peer for peer in self._replicator.membership.others if self.is_connected(peer)]
-        last, can_send = self.__raftLog[-1][1], self._replicator.can_send_entries
-        receivers = [peer for peer in connected if self.next_index(peer) <= last and can_send(peer)]
-        if receivers:
-            self.__connectedNodes = {self.peers[peer] for peer in receivers}
-            try:
-                super().__sendAppendEntries()
-            finally:
-                self.__connectedNodes = linked
-        else:
-            self.__newAppendEntriesTime = _now_s() + self.conf.appendEntriesPeriod
+        """The library sends everything at once, splits large entries wrongly (D7), and cannot send
+        coord's snapshots."""
+        self.__newAppendEntriesTime = _now_s() + self.conf.appendEntriesPeriod
         self._sent_commit = self.__raftCommitIndex
-        for peer in connected:
-            if peer not in receivers:
-                self._replicator.send_heartbeat(peer)
-
-    def pause_peer(self, peer: NodeName) -> None:
-        """Takes effect on the temporary set of `__sendAppendEntries`."""
-        self.__connectedNodes.discard(self.peers[peer])
+        self._replicator.send_to_followers()
 
     def __applyLogEntries(self) -> bool:  # noqa: N802
         """Collects committed entries instead of running callbacks (D8). True: the followers must be

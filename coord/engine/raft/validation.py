@@ -118,6 +118,7 @@ def is_heartbeat(log: Log, commit_index: int, append: peer_pb2.Append) -> bool:
         and append.commit_index <= commit_index
         and append.acked_index <= last[1]
         and not append.entries
+        and not append.HasField("part")
     )
 
 

@@ -1,4 +1,5 @@
 """TCP connections between nodes.
 
-Read `peers` (dialing, handshake, keepalive) first; `connection` does the framing.
+Read `peers` (dialing, handshake, keepalive) first; `connection` does the framing, and
+`fragments` keeps large messages from delaying the others.
 """

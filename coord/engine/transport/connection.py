@@ -9,13 +9,15 @@ frames of a Hello's size are accepted, so unauthenticated clients cost almost no
 import asyncio
 import socket
 import struct
+from contextlib import suppress
 from typing import Protocol, cast
 
 from coord.core.ids import NodeName
+from coord.engine.transport.fragments import FragmentSender, is_bulk
 from coord.store.v1 import peer_pb2
 
 FRAME_BYTES = 8 << 20
-"""Twice the largest batch of log entries (4 MiB); snapshots travel in smaller chunks."""
+"""Twice the largest batch of log entries that an earlier release sends (4 MiB)."""
 HELLO_BYTES = 4096
 """The frame limit during the handshake: many times the size of any hello or refusal."""
 UNSENT_BYTES = 4 * FRAME_BYTES
@@ -23,6 +25,8 @@ UNSENT_BYTES = 4 * FRAME_BYTES
 which the engine resumes from what the peer really has."""
 
 _LENGTH_BYTES = 4
+_RECEIPT = peer_pb2.Envelope(fragment_received=True).SerializeToString()
+_NO_LINGER = struct.pack("ii", 1, 0)
 _TCP_INFO = struct.Struct("148xI")
 """Linux's struct tcp_info, as far as tcpi_min_rtt (in microseconds)."""
 
@@ -55,6 +59,8 @@ class Link(asyncio.Protocol):
         """Both sides have accepted each other."""
         self.established: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """Resolves to True when the link is ready, or to False if it is lost before that."""
+        self.takes_fragments = False
+        """The other side's release knows them."""
         self.silent_ticks = 0
         self.sent_since_tick = False
         """Something was sent since the last tick."""
@@ -64,13 +70,28 @@ class Link(asyncio.Protocol):
         self._received = bytearray()
         self._unsent: list[bytes] = []
         self._unsent_bytes = 0
+        self._fragments = FragmentSender(self._loop.time)
+        self._assembled = bytearray()
 
     # ---- sending ----
 
     def send(self, envelope: peer_pb2.Envelope) -> bool:
         """Queues a frame; those of one loop iteration are written together. False: the link is
         closed, or was just aborted because the peer does not keep up."""
-        return self._write(envelope.SerializeToString())
+        frame = envelope.SerializeToString()
+        if not (self.takes_fragments and is_bulk(envelope, len(frame))):
+            return self._write(frame)
+        self._fragments.add(frame)
+        self._send_fragments()
+        return self._within_limit()
+
+    def _send_fragments(self) -> None:
+        for fragment in self._fragments.take():
+            self._write(peer_pb2.Envelope(fragment=fragment).SerializeToString())
+
+    def on_receipt(self) -> None:
+        self._fragments.record_receipt()
+        self._send_fragments()
 
     def ping(self) -> None:
         self._write(b"")
@@ -84,7 +105,14 @@ class Link(asyncio.Protocol):
         self._unsent += (len(frame).to_bytes(_LENGTH_BYTES, "big"), frame)
         self._unsent_bytes += len(frame) + _LENGTH_BYTES
         self.sent_since_tick = True
-        if self._unsent_bytes + transport.get_write_buffer_size() > UNSENT_BYTES:
+        return self._within_limit()
+
+    def _within_limit(self) -> bool:
+        transport = self._transport
+        if transport is None or transport.is_closing():
+            return False
+        queued_bytes = self._unsent_bytes + self._fragments.queued_bytes
+        if queued_bytes + transport.get_write_buffer_size() > UNSENT_BYTES:
             self.abort()
             return False
         return True
@@ -116,6 +144,15 @@ class Link(asyncio.Protocol):
             if self._transport is None or self._transport.is_closing():
                 return
         del received[:start]
+
+    def on_fragment(self, fragment: peer_pb2.Fragment) -> None:
+        self._write(_RECEIPT)
+        self._assembled += fragment.data
+        if len(self._assembled) > FRAME_BYTES:
+            self._owner.protocol_error(self)
+        elif fragment.last:
+            frame, self._assembled = bytes(self._assembled), bytearray()
+            self._owner.received(self, frame)
 
     # ---- connection lifecycle ----
 
@@ -156,5 +193,11 @@ class Link(asyncio.Protocol):
 
     def abort(self) -> None:
         """Closes the link at once and discards unsent frames."""
-        if self._transport is not None:
-            self._transport.abort()
+        if self._transport is None:
+            return
+        if self.ready and not self._transport.is_closing():
+            # Otherwise the kernel goes on sending its buffer, in competition with the next link.
+            with suppress(OSError, AttributeError):  # The socket may be closed or gone already.
+                connection = self._transport.get_extra_info("socket")
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self._transport.abort()

@@ -116,7 +116,8 @@ class PeerLinks:
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope) -> bool:
         """False: there is no link, or it was just aborted because the peer is too slow. True does
-        not guarantee delivery, only that messages on one link arrive in order."""
+        not guarantee delivery, only that messages on one link arrive in order, except for those
+        that travel in `fragments`."""
         link = self._links.get(peer)
         return link is not None and link.send(envelope)
 
@@ -287,6 +288,10 @@ class PeerLinks:
             self._handle_hello(link, envelope.hello)
         elif link.peer is None or not link.ready or envelope.HasField("hello"):
             link.abort()
+        elif envelope.HasField("fragment"):
+            link.on_fragment(envelope.fragment)
+        elif envelope.fragment_received:
+            link.on_receipt()
         else:
             self._on_message(link.peer, envelope)
 
@@ -314,6 +319,7 @@ class PeerLinks:
             link.abort()
         else:
             link.peer, link.incarnation = peer, hello.incarnation
+            link.takes_fragments = hello.fragments
             if link.dialed is None:
                 link.send(self._hello_for(peer))
             else:
@@ -392,6 +398,7 @@ class PeerLinks:
     def _hello_for(self, peer: NodeName) -> peer_pb2.Envelope:
         envelope = peer_pb2.Envelope(hello=self._hello)
         envelope.hello.node, envelope.hello.to = self.name, peer
+        envelope.hello.fragments = True
         return envelope
 
     def _warn(self, what: str, peer: NodeName | None, reason: str) -> None:

@@ -21,11 +21,8 @@ def small_limits(monkeypatch):
 
 
 def chunks(snapshot):
-    sender, sent = SnapshotSender(OutgoingSnapshot.of(snapshot)), []
-    for sequence in (1, 2, 3):
-        sent.append(sender.chunk(sequence))
-        assert sender.record_reply(sequence, 4 * sequence) is True
-    return sent
+    sender = SnapshotSender(OutgoingSnapshot.of(snapshot))
+    return [sender.chunk(9) for _ in range(3)]
 
 
 def test_a_snapshot_arrives_whole_despite_repeated_early_and_foreign_chunks():
@@ -37,19 +34,13 @@ def test_a_snapshot_arrives_whole_despite_repeated_early_and_foreign_chunks():
     assert (receiver.add(last), receiver.received_bytes) == (SNAPSHOT, 0)
 
 
-def test_one_chunk_is_in_flight_and_the_follower_decides_where_the_next_starts():
+def test_the_follower_decides_where_the_next_chunk_starts():
     sender = SnapshotSender(OutgoingSnapshot.of(SNAPSHOT))
     assert sender.outgoing.snapshot.payload == b""
-    assert not sender.record_reply(1, 4)
-    assert [(c.sequence, c.data) for c in map(sender.chunk, (5, 6))] == [(5, b"0123"), (6, b"")]
-    assert not sender.record_reply(4, 4)
-    for sequence, received, offset, data in (
-        (6, 0, 0, b"0123"),
-        (7, 6, 6, b"67"),
-        (8, 99, 10, b""),
-    ):
-        assert sender.record_reply(sequence, received)
-        chunk = sender.chunk(sequence + 1)
+    assert [(c.offset, c.data) for c in map(sender.chunk, (3, 0))] == [(0, b"012"), (3, b"")]
+    for received, offset, data in ((0, 0, b"0123"), (6, 6, b"67"), (99, 10, b"")):
+        sender.resume_at(received)
+        chunk = sender.chunk(9)
         assert (chunk.offset, chunk.data) == (offset, data)
     assert OutgoingSnapshot.of(replace(SNAPSHOT, payload=b"0123")).payload(4) == b""
 
@@ -57,25 +48,26 @@ def test_one_chunk_is_in_flight_and_the_follower_decides_where_the_next_starts()
 @pytest.mark.parametrize("sizes", [(4, 6), (0, 0, 0)])
 def test_a_follower_is_full_at_either_limit_until_it_replies_or_the_link_breaks(sizes):
     progress = Progress(0)
-    for free in (progress.clear_in_flight, lambda: progress.record_reply(progress.sequence)) * 2:
+    for _ in range(2):
         for size in sizes:
             assert not progress.full
             progress.record_send(1, size)
         assert progress.full
-        free()
+        assert not progress.reconnected(1).full
+        progress.record_reply(progress.sequence, 1)
 
 
 def test_the_oldest_messages_are_forgotten_with_their_bytes():
     progress = Progress(0)
     assert [progress.record_send(1, size) for size in (9, 0, 0, 0, 0, 0, 9)] == [*range(1, 8)]
-    progress.record_reply(1)
+    progress.record_reply(1, 50)
     assert progress.last_contact_s == 0
-    progress.record_reply(2)
+    progress.record_reply(2, 50)
     assert progress.last_contact_s == 1
-    progress.record_reply(6)
+    progress.record_reply(6, 50)
     progress.record_send(1)
     assert not progress.full
-    progress.record_reply(7)
+    progress.record_reply(7, 50)
     progress.record_send(1, 10)
     assert progress.full
 
@@ -85,7 +77,7 @@ def test_contact_counts_from_the_sending_of_the_answered_message():
     for at_s in (10, 20, 30, 40):
         progress.record_send(at_s)
     for sequence, contact_s in ((1, 15), (3, 30), (2, 30), (9, 30)):
-        progress.record_reply(sequence)
+        progress.record_reply(sequence, 50)
         assert progress.last_contact_s == contact_s
 
 

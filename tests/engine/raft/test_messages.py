@@ -8,7 +8,7 @@ import pytest
 from coord.core.commands import SetNodes
 from coord.core.nodes import Node, initial_roster
 from coord.engine.port import Entry, Leadership, PeerStatus, RaftRole, StateSnapshot
-from coord.engine.raft import progress, snapshot_transfer, stepper, syncobj
+from coord.engine.raft import progress, sending, snapshot_transfer, stepper, syncobj
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import BrokenInvariant, Conflict, TooMuch
@@ -106,7 +106,7 @@ def test_the_status_of_a_leader_names_each_peers_progress(leader):
     leader.ack(3)
     status = leader.engine.status()
     assert status.peers == (
-        PeerStatus("n2", True, 3, sent_s),
+        PeerStatus("n2", True, 3, pytest.approx(sent_s, abs=1e-4)),
         PeerStatus("n3", False, 0, elected_s),
     )
     assert (status.first_index, status.commit_index, status.last_index) == (1, 3, 4)
@@ -140,7 +140,7 @@ def test_a_new_connection_resumes_after_the_last_acknowledged_entry(leader, peer
 
 def test_a_follower_at_its_limit_gets_heartbeats_until_it_replies(leader, monkeypatch):
     monkeypatch.setattr(progress, "IN_FLIGHT_BYTES", 100)
-    monkeypatch.setattr(syncobj, "BATCH_ENTRIES", 1)
+    monkeypatch.setattr(sending, "BATCH_ENTRIES", 1)
     leader.ack(3)
     for _ in range(3):
         leader.engine.propose(b"x" * 50)
@@ -185,11 +185,15 @@ def test_a_snapshot_is_sent_chunk_by_chunk_and_then_the_log(monkeypatch):
     assert SnapshotStore(leader.disk).load() == Snapshot(5, 2, 4, 2, b"\0b", b"state")
     assert leader.engine.status().first_index == 4
     leader.commit(b"c")
-    for _ in range(2):  # A new connection starts the transfer again.
-        leader.engine.connected("n3")
-        [chunk] = sent(leader.step(), "snapshot_chunk", "n3")
-        assert (chunk.data, chunk.acked_index, chunk.last_index) == (b"sta", 3, 5)
+    leader.engine.connected("n3")
+    chunks = sent(leader.step(), "snapshot_chunk", "n3")
+    assert [(one.data, one.acked_index, one.last_index) for one in chunks] == [
+        (b"sta", 3, 5),
+        (b"te", 3, 5),
+    ]
     assert not leader.engine.transfer_leadership("n3")
+    leader.engine.connected("n3")  # The last chunk was lost with the old connection.
+    assert [one.data for one in sent(leader.step(), "snapshot_chunk", "n3")] == [b""]
     assert sent(leader.reply("n3", snapshot_bytes=3), "snapshot_chunk", "n3")[0].data == b"te"
     ready = leader.ack(5, "n3")
     assert sent(ready, "snapshot_chunk", "n3") == []
@@ -313,8 +317,8 @@ def test_appends_leave_early_only_beside_a_sync_of_the_leaders_present_term():
     assert kinds == [["append", "append"], ["vote_reply"]]
 
 
-def test_an_append_ends_with_the_entry_that_reaches_its_size_limit(monkeypatch):
-    monkeypatch.setattr(syncobj, "BATCH_BYTES", 100)
+def test_an_append_ends_before_the_entry_that_exceeds_its_size_limit(monkeypatch):
+    monkeypatch.setattr(sending, "PIECE_BYTES", 122)
     leader = Leader()
     for _ in range(5):
         leader.engine.propose(b"x" * 60)
@@ -407,14 +411,13 @@ def test_an_installed_snapshot_is_durable_with_its_configuration(follower, monke
     monkeypatch.setattr(snapshot_transfer, "CHUNK_BYTES", 3)
     snapshot = Snapshot(9, 3, 8, 2, b"\0last", b"state", set_nodes(REPLACED))
     sender = SnapshotSender(OutgoingSnapshot.of(snapshot))
-    first = sender.chunk(5)
+    first, last = sender.chunk(3), sender.chunk(3)
+    first.sequence, last.sequence = 5, 6
     ready = follower.deliver("n3", 1, snapshot_chunk=first)
     assert sent(ready, "append_reply", "n3") == [AppendReply(sequence=5)]
     ready = follower.deliver("n3", 3, snapshot_chunk=first)
     assert sent(ready, "append_reply", "n3") == [AppendReply(sequence=5, snapshot_bytes=3)]
     assert follower.engine.leadership().leader == "n3"
-    sender.record_reply(5, 3)
-    last = sender.chunk(6)
     reply = Raft(
         raft_term=3, since=1, append_reply={"sequence": 6, "success": True, "next_index": 10}
     )

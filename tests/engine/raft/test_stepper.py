@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.core.commands import Renew
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import StateSnapshot
 from coord.engine.raft import stepper
@@ -9,6 +10,7 @@ from coord.engine.raft.progress import IN_FLIGHT_BYTES, Progress
 from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
+from coord.wire.commands import encode_command
 from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs
 from tests.engine.single_engine import SingleEngine
@@ -237,14 +239,14 @@ def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
     node = SingleEngine()
     raft_term = node.become_leader()
     sent = {"n2": 0, "n3": 0}
-    reply = AppendReply()
+    reply, handles = AppendReply(), (1 << 40,) * 80_000
     for _ in range(20):
-        node.engine.propose(bytes(1 << 20))
+        node.engine.propose(encode_command(Renew(handles=handles, sequences=handles)))
         for to, message in node.deliver("n2", raft_term, append_reply=reply).outbox:
             append = message.append
             sent[to] += sum(len(entry.command) for entry in append.entries)
             if to == "n2":
                 next_index = append.previous_index + len(append.entries) + 1
                 reply = AppendReply(success=True, next_index=next_index, sequence=append.sequence)
-    assert sent["n2"] >= 20 << 20
+    assert sent["n2"] >= 2 * IN_FLIGHT_BYTES
     assert IN_FLIGHT_BYTES <= sent["n3"] <= IN_FLIGHT_BYTES + (2 << 20)

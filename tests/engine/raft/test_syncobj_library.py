@@ -62,10 +62,11 @@ def test_d1_a_nearly_full_disk_takes_no_proposals() -> None:
         node.engine.propose(b"a")
 
 
-@needs(batches_above_commands=[(syncobj, "BATCH_BYTES", 1 << 16)])
-def test_d7_the_largest_command_travels_in_one_piece() -> None:
+def test_d7_the_largest_command_is_reassembled() -> None:
     cluster = Cluster(3)
-    cluster.commit(bytes(cluster.settings.max_command_bytes))
+    command = os.urandom(cluster.settings.max_command_bytes)
+    cluster.commit(command)
+    cluster.until(lambda: all(one.commands == [command] for one in cluster.members.values()))
 
 
 @needs(stopping=[(stepper._EngineContext, "__exit__", ignore_error)])

@@ -31,7 +31,8 @@ SNAPSHOT = Snapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
 
 def chunk(snapshot: Snapshot = SNAPSHOT, **changes: Any) -> peer_pb2.SnapshotChunk:
     """The whole snapshot in one chunk."""
-    message = SnapshotSender(OutgoingSnapshot.of(snapshot)).chunk(1)
+    message = SnapshotSender(OutgoingSnapshot.of(snapshot)).chunk(100)
+    message.sequence = 1
     message.MergeFrom(peer_pb2.SnapshotChunk(**changes))
     return message
 
@@ -40,9 +41,9 @@ def test_a_snapshot_transfer_resumes_at_any_offset() -> None:
     payload = bytes(range(256)) * (5 * transfer.CHUNK_BYTES // 512)
     sending = SnapshotSender(OutgoingSnapshot.of(replace(SNAPSHOT, payload=payload)))
     received = b""
-    for sequence, arrives in enumerate((1000, 10**9, 10**9, 10**9), start=1):
-        received += sending.chunk(sequence).data[:arrives]
-        sending.record_reply(sequence, len(received))
+    for arrives in (1000, 10**9, 10**9, 10**9):
+        received += sending.chunk(10**9).data[:arrives]
+        sending.resume_at(len(received))
     assert received == payload
     assert sending.chunk(9).data == b""
 
@@ -246,7 +247,6 @@ def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
 
 
 def always(self: Progress, sequence: int) -> bool:
-    self.clear_in_flight()
     return True
 
 

@@ -1,0 +1,228 @@
+"""What a leader sends to a follower: entries, the parts of a large entry, or a snapshot.
+
+Renewals and other small commands leave as soon as they are appended. Everything else is bulk data,
+and goes in small messages as the follower's window allows. A follower that is behind is sent its
+window in addition to the amount that such commands add to the log, so it always gains on them.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from coord.core.ids import NodeName
+from coord.engine.raft.core import RaftCore
+from coord.engine.raft.progress import Progress, Sent
+from coord.engine.raft.snapshot_transfer import EntrySender, OutgoingSnapshot, SnapshotSender
+from coord.engine.raft.validation import LogEntry
+from coord.engine.storage.journal import Journal
+from coord.engine.stored_log import COMMAND
+from coord.engine.window import MIN_BYTES, PIECE_BYTES
+from coord.errors import BrokenInvariant
+from coord.ports import Clock
+from coord.store.v1 import peer_pb2
+from coord.wire.commands import is_renewal
+
+SMALL_BYTES = 1024
+"""A command of this size is not bulk data."""
+BATCH_ENTRIES = 1024
+"""Limits an append beside its size, because small entries cost time by number."""
+LOG_PREFERRED_BYTES = 1 << 20
+"""A follower gets entries instead of a snapshot unless they are larger by this much."""
+ENTRY_OVERHEAD_BYTES = 16
+TRANSFER_KEPT_S = 60.0
+"""An interrupted transfer can be resumed for this long. Then its snapshot is freed."""
+
+
+class Sender:
+    """The sending side of one node's replication."""
+
+    core: RaftCore
+
+    def __init__(
+        self,
+        journal: Journal,
+        clock: Clock,
+        send: Callable[..., None],
+        newest_snapshot: Callable[[], OutgoingSnapshot | None],
+    ) -> None:
+        self._newest_snapshot = newest_snapshot
+        self._journal = journal
+        self._clock = clock
+        self._send = send
+        self._urgent_bytes = 0
+        """What this step has appended, without bulk data."""
+        self._transfers: dict[NodeName, SnapshotSender] = {}
+        """They outlast connections, terms and newer snapshots."""
+
+    def on_append(self) -> None:
+        """This leader has appended an entry."""
+        stored = self._journal[-1][0]
+        if _is_urgent(stored):
+            self._urgent_bytes += len(stored)
+
+    def end_step(self) -> None:
+        self._urgent_bytes = 0
+        if self._transfers:
+            oldest_s = self._clock.engine_s() - TRANSFER_KEPT_S
+            self._transfers = {
+                peer: one for peer, one in self._transfers.items() if one.used_s > oldest_s
+            }
+
+    def send(self, peer: NodeName, progress: Progress, *, heartbeat: bool) -> None:
+        """Sends what the follower lacks, as far as the limits allow. With `heartbeat`, it gets at
+        least one message."""
+        before = progress.sequence
+        if transfer := self._snapshot_for(peer, progress):
+            while progress.may_send(transfer):
+                self._send_chunk(peer, progress, transfer, progress.window.piece)
+            if heartbeat and progress.sequence == before:
+                self._send_chunk(peer, progress, transfer, 0)
+            return
+        self._send_entries(peer, progress)
+        if heartbeat and progress.sequence == before:
+            if progress.large_entry:
+                self._send_part(peer, progress, progress.large_entry, 0)
+            else:
+                self._send_append(peer, progress.record_send(self._clock.engine_s()))
+
+    def on_reply(
+        self, peer: NodeName, progress: Progress, sent: Sent, reply: peer_pb2.AppendReply
+    ) -> None:
+        """Continues a transfer from what the follower says that it has."""
+        transfer = sent.transfer
+        if transfer is None or reply.reset:
+            return
+        if self.core.match_index(peer) >= transfer.index:
+            if self._transfers.get(peer) is transfer:
+                del self._transfers[peer]
+        elif isinstance(transfer, EntrySender) and not reply.HasField("part_bytes"):
+            if reply.success:
+                progress.takes_parts, progress.large_entry = False, None
+        else:
+            received = reply.part_bytes or reply.snapshot_bytes
+            if received != sent.end and progress.may_resume(sent.sequence):
+                transfer.resume_at(received)
+                if not received and self._transfers.get(peer) is transfer:
+                    del self._transfers[peer]  # It starts again, so with the newest snapshot.
+
+    # ---- entries ----
+
+    def _send_entries(self, peer: NodeName, progress: Progress) -> None:
+        journal, window, urgent = self._journal, progress.window, self._urgent_bytes
+        next_index, first, last = self.core.next_index(peer), journal[0][1], journal[-1][1]
+        if progress.large_entry and progress.large_entry.index != next_index:
+            progress.large_entry = None
+        while next_index <= last and not progress.full and not progress.large_entry:
+            entry = journal[next_index - first]
+            is_urgent = _is_urgent(entry[0])
+            if not window.room and not (urgent and is_urgent):
+                return
+            is_large = not is_urgent and len(entry[0]) > max(window.room, MIN_BYTES)
+            if is_large and progress.takes_parts:
+                progress.large_entry = EntrySender(entry)
+                break
+            limit = min(window.room + urgent, PIECE_BYTES)
+            entries, size = _batch(
+                journal[next_index - first : next_index - first + BATCH_ENTRIES], limit
+            )
+            now_s = self._clock.engine_s()
+            sequence = progress.record_send(now_s, size, bulk=max(0, size - urgent))
+            if is_large:
+                progress.expect_silence(now_s)
+            self._send_append(peer, sequence, entries)
+            urgent, next_index = max(0, urgent - size), next_index + len(entries)
+            self.core.set_next_index(peer, next_index)
+        while progress.large_entry and progress.may_send(progress.large_entry):
+            self._send_part(peer, progress, progress.large_entry, window.piece)
+
+    def _send_part(self, peer: NodeName, progress: Progress, entry: EntrySender, size: int) -> None:
+        part = entry.part(size)
+        sequence = progress.record_piece(self._clock.engine_s(), entry, len(part.data))
+        self._send_append(peer, sequence, part=part)
+
+    def _send_append(
+        self, peer: NodeName, sequence: int, entries: Iterable[LogEntry] = (), **fields: Any
+    ) -> None:
+        previous = self._journal[self.core.next_index(peer) - 1 - self._journal[0][1]]
+        append = peer_pb2.Append(
+            previous_index=previous[1],
+            previous_term=previous[2],
+            commit_index=self.core.commit_index(),
+            sequence=sequence,
+            acked_index=self.core.match_index(peer),
+            **fields,
+        )
+        for command, index, raft_term in entries:
+            append.entries.add(index=index, raft_term=raft_term, command=command)
+        self._send(peer, append=append)
+
+    # ---- snapshots ----
+
+    def _snapshot_for(self, peer: NodeName, progress: Progress) -> SnapshotSender | None:
+        """The transfer that the follower needs; None: it gets entries."""
+        next_index, newest = self.core.next_index(peer), self._newest_snapshot()
+        is_compacted = next_index <= self._journal[0][1]
+        if newest is None:
+            if is_compacted:
+                raise BrokenInvariant(
+                    f"{peer} needs a snapshot, but the log was compacted without one"
+                )
+            return None
+        if next_index > newest.snapshot.index:
+            return None
+        transfer = self._transfers.get(peer)
+        if transfer is not None and next_index <= transfer.index:
+            return transfer
+        if not is_compacted and (
+            progress.prefers_log_to == newest.snapshot.index
+            or self._prefers_log(next_index, newest)
+        ):
+            progress.prefers_log_to = newest.snapshot.index
+            return None
+        transfer = self._transfers[peer] = SnapshotSender(newest, self._clock.engine_s())
+        return transfer
+
+    def _send_chunk(
+        self, peer: NodeName, progress: Progress, transfer: SnapshotSender, size: int
+    ) -> None:
+        chunk = transfer.chunk(size)
+        transfer.used_s = self._clock.engine_s()
+        chunk.sequence = progress.record_piece(transfer.used_s, transfer, len(chunk.data))
+        chunk.acked_index = self.core.match_index(peer)
+        self._send(peer, snapshot_chunk=chunk)
+
+    def _prefers_log(self, next_index: int, newest: OutgoingSnapshot) -> bool:
+        """Whether the entries from this one to the snapshot's last are the better way there."""
+        first = self._journal[0][1]
+        if next_index <= first:
+            return False
+        entries = self._journal[next_index - first : newest.snapshot.index + 1 - first]
+        size = sum(len(entry[0]) for entry in entries) + ENTRY_OVERHEAD_BYTES * len(entries)
+        return size <= newest.size + LOG_PREFERRED_BYTES
+
+    def oldest_needed(self, followers: Iterable[NodeName], index: int) -> int:
+        """The oldest entry that compaction must keep, at most `index`.
+
+        Otherwise a follower whose transfer outlasts the log would need one snapshot after another.
+        Entries that are larger than the newest snapshot are not kept, which bounds the memory.
+        """
+        reached = [transfer.index for transfer in self._transfers.values()]
+        reached += [self.core.match_index(one) for one in followers if one not in self._transfers]
+        newest = self._newest_snapshot()
+        kept = (
+            one for one in reached if newest and one < index and self._prefers_log(one + 1, newest)
+        )
+        return min(kept, default=index)
+
+
+def _is_urgent(stored: bytes) -> bool:
+    return len(stored) <= SMALL_BYTES or is_renewal(stored, len(COMMAND))
+
+
+def _batch(entries: list[LogEntry], limit: int) -> tuple[list[LogEntry], int]:
+    """The first entry and those that fit the limit with it, and their size."""
+    size = 0
+    for count, entry in enumerate(entries):
+        if count and size + len(entry[0]) > limit:
+            return entries[:count], size
+        size += len(entry[0])
+    return entries, size
