@@ -435,6 +435,7 @@ class Stepper(ABC):
         while position > max(0, last) and bytes_left > 0:
             position -= 1
             bytes_left -= len(self._journal[position][0])
+        position = min(position, self._replicator.oldest_needed(covered) - self._journal[0][1])
         if position > COMPACT_PER_STEP:
             position, self._compact_to = COMPACT_PER_STEP, covered  # The next step continues.
         if position > 0:

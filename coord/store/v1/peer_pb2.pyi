@@ -6,19 +6,31 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Envelope(_message.Message):
-    __slots__ = ("hello", "refusal", "raft", "talk")
+    __slots__ = ("hello", "refusal", "raft", "talk", "fragment", "fragment_received")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     RAFT_FIELD_NUMBER: _ClassVar[int]
     TALK_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_RECEIVED_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     refusal: Refusal
     raft: Raft
     talk: Talk
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., raft: _Optional[_Union[Raft, _Mapping]] = ..., talk: _Optional[_Union[Talk, _Mapping]] = ...) -> None: ...
+    fragment: Fragment
+    fragment_received: bool
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., raft: _Optional[_Union[Raft, _Mapping]] = ..., talk: _Optional[_Union[Talk, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_received: bool = ...) -> None: ...
+
+class Fragment(_message.Message):
+    __slots__ = ("data", "last")
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    data: bytes
+    last: bool
+    def __init__(self, data: _Optional[bytes] = ..., last: bool = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node", "incarnation", "config_digest", "feature_level", "to", "origin", "epoch", "nodes_digest")
+    __slots__ = ("cluster_id", "node", "incarnation", "config_digest", "feature_level", "to", "origin", "epoch", "nodes_digest", "fragments")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +40,7 @@ class Hello(_message.Message):
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     NODES_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: str
     incarnation: bytes
@@ -37,7 +50,8 @@ class Hello(_message.Message):
     origin: bytes
     epoch: int
     nodes_digest: bytes
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., config_digest: _Optional[bytes] = ..., feature_level: _Optional[int] = ..., to: _Optional[str] = ..., origin: _Optional[bytes] = ..., epoch: _Optional[int] = ..., nodes_digest: _Optional[bytes] = ...) -> None: ...
+    fragments: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., config_digest: _Optional[bytes] = ..., feature_level: _Optional[int] = ..., to: _Optional[str] = ..., origin: _Optional[bytes] = ..., epoch: _Optional[int] = ..., nodes_digest: _Optional[bytes] = ..., fragments: bool = ...) -> None: ...
 
 class Refusal(_message.Message):
     __slots__ = ("reason", "removed")
@@ -82,36 +96,54 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., raft_term: _Optional[int] = ..., command: _Optional[bytes] = ...) -> None: ...
 
 class Append(_message.Message):
-    __slots__ = ("previous_index", "previous_term", "commit_index", "sequence", "entries", "acked_index")
+    __slots__ = ("previous_index", "previous_term", "commit_index", "sequence", "entries", "acked_index", "part")
     PREVIOUS_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREVIOUS_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     ACKED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    PART_FIELD_NUMBER: _ClassVar[int]
     previous_index: int
     previous_term: int
     commit_index: int
     sequence: int
     entries: _containers.RepeatedCompositeFieldContainer[LogEntry]
     acked_index: int
-    def __init__(self, previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., sequence: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., acked_index: _Optional[int] = ...) -> None: ...
+    part: EntryPart
+    def __init__(self, previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., sequence: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., acked_index: _Optional[int] = ..., part: _Optional[_Union[EntryPart, _Mapping]] = ...) -> None: ...
+
+class EntryPart(_message.Message):
+    __slots__ = ("raft_term", "offset", "total_bytes", "data")
+    RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    raft_term: int
+    offset: int
+    total_bytes: int
+    data: bytes
+    def __init__(self, raft_term: _Optional[int] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("sequence", "next_index", "success", "reset", "conflict_term", "snapshot_bytes")
+    __slots__ = ("sequence", "next_index", "success", "reset", "conflict_term", "snapshot_bytes", "part_bytes", "sync_ms")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     NEXT_INDEX_FIELD_NUMBER: _ClassVar[int]
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     RESET_FIELD_NUMBER: _ClassVar[int]
     CONFLICT_TERM_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    PART_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SYNC_MS_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     next_index: int
     success: bool
     reset: bool
     conflict_term: int
     snapshot_bytes: int
-    def __init__(self, sequence: _Optional[int] = ..., next_index: _Optional[int] = ..., success: bool = ..., reset: bool = ..., conflict_term: _Optional[int] = ..., snapshot_bytes: _Optional[int] = ...) -> None: ...
+    part_bytes: int
+    sync_ms: float
+    def __init__(self, sequence: _Optional[int] = ..., next_index: _Optional[int] = ..., success: bool = ..., reset: bool = ..., conflict_term: _Optional[int] = ..., snapshot_bytes: _Optional[int] = ..., part_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("last_index", "last_term", "pre", "transfer", "sequence")
