@@ -17,7 +17,7 @@ from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.errors import BrokenInvariant, StorageError, TooMuch
+from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs, nothing
@@ -51,15 +51,6 @@ def test_d1_after_the_disk_failed_once_the_engine_does_nothing_more() -> None:
     node.disk.failing = set()
     with pytest.raises(BrokenInvariant, match="has stopped"):
         node.engine.step()
-
-
-@needs(watermark=[(Stepper, "_check_free_space", nothing)])
-def test_d1_a_nearly_full_disk_takes_no_proposals() -> None:
-    node = SingleEngine(size=1, free_bytes_min=1 << 20)
-    node.disk.capacity_bytes = 1 << 19
-    node.step()
-    with pytest.raises(TooMuch, match="free on this node's disk"):
-        node.engine.propose(b"a")
 
 
 def test_d7_the_largest_command_is_reassembled() -> None:

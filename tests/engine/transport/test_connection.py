@@ -28,20 +28,34 @@ def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "SILENT_TICKS", 1_000_000)
 
 
-async def test_messages_arrive_whole_and_in_order_whatever_their_size() -> None:
+@pytest.mark.parametrize("fragments", [False, True])
+async def test_messages_arrive_in_order_except_that_small_ones_pass_fragments(fragments) -> None:
     async with pair() as (one, two):
+        assert one.links.connected[PEER].takes_fragments
+        one.links.connected[PEER].takes_fragments = fragments
         sizes = [0, 7 << 20, 1, 100_000, 0, 5 << 20, 3] + [10] * 200
         for number, size in enumerate(sizes):
             assert one.send(PEER, str(number), bytes(size))
         await until(lambda: len(two.received) == len(sizes))
-        assert [text for _, text in two.received] == [str(number) for number in range(len(sizes))]
+        order = sorted(range(len(sizes)), key=lambda number: fragments and sizes[number] > 10)
+        assert [text for _, text in two.received] == [str(number) for number in order]
 
 
-async def test_a_slow_reader_is_disconnected_before_the_buffer_grows() -> None:
+async def test_a_large_message_that_is_still_queued_is_not_queued_again() -> None:
+    async with pair() as (one, two):
+        for text in ("first", "first", "second"):
+            assert one.send(PEER, text, bytes(100_000))
+        await until(lambda: (N1, "second") in two.received)
+        assert two.received == [(N1, "first"), (N1, "second")]
+
+
+@pytest.mark.parametrize("fragments", [False, True])
+async def test_a_slow_reader_is_disconnected_before_the_buffer_grows(fragments) -> None:
     async with pair() as (one, _two):
+        one.links.connected[PEER].takes_fragments = fragments
         padding = bytes(4 << 20)
         sent = 0
-        while one.send(PEER, "more", padding):
+        while one.send(PEER, str(sent), padding):
             sent += len(padding)
             assert sent <= UNSENT_BYTES
         await until(lambda: one.events == ["+n2", "-n2", "+n2"])
