@@ -189,7 +189,7 @@ class Replicator:
     def oldest_needed(self, index: int) -> int:
         """The oldest entry that a follower which is catching up needs, at most `index`."""
         following = self._recent(self.membership.others, self._reply_timeout_s())
-        return self.sender.oldest_needed(following, index)
+        return self.sender.oldest_needed(filter(self.core.is_connected, following), index)
 
     def _send(self, peer: NodeName, raft_term: int = 0, **kind: Any) -> None:
         if self.core.is_connected(peer):

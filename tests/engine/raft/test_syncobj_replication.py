@@ -11,7 +11,6 @@ from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import RaftRole, StateSnapshot
 from coord.engine.raft import snapshot_transfer as transfer
 from coord.engine.raft import stepper, validation
-from coord.engine.raft.progress import Progress
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.raft.stepper import Stepper
@@ -246,14 +245,7 @@ def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
     return log[min(max(index - 1 - log[0][1], 0), len(log) - 1)]
 
 
-def always(self: Progress, sequence: int) -> bool:
-    return True
-
-
-@needs(
-    skipping_terms=[(validation, "last_possible_match", one_back)],
-    one_repair_at_a_time=[(Progress, "may_rewind", always)],
-)
+@needs(skipping_terms=[(validation, "last_possible_match", one_back)])
 def test_d20_a_long_divergent_tail_is_repaired_in_a_few_round_trips() -> None:
     cluster = Cluster(3)
     old = cluster.wait_for_leader()
