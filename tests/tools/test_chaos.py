@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.requirements import unavailable
-from tools.chaos import agents
+from tools.chaos import agents, bystanders
 from tools.chaos.checker import (
     SLACK_MS,
     STALL_FACTOR,
@@ -75,6 +75,7 @@ def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
     assert found["faults"] > 0
     assert found["payments"] > 0
     assert found["program_runs"] > 0
+    assert any(name.startswith("minority") for name in found["by_fault"])
     assert (found["overlaps"], found["lost"], found["duplicated"], found["terms_back"]) == (0,) * 4
 
 
@@ -84,6 +85,23 @@ def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
     assert done.returncode == VIOLATION, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert found["overlaps"] == found["program_overlaps"] > 0
+
+
+def test_a_bystander_that_loses_its_term_fails_the_run(tmp_path):
+    """The agent's place is the only one for a script. It freezes the bystanders for two leases."""
+    pids = "$(grep -l 'chaos[.]bystanders' /proc/[0-9]*/cmdline | cut -d/ -f3)"
+    script = (
+        "until [ -e ../../events.txt ]; do sleep 0.1; done; "
+        f"pids={pids}; kill -STOP $pids; sleep 4; kill -CONT $pids"
+    )
+    done = run_with_fake_agent(
+        tmp_path,
+        f'({script}) &\nexec {AGENT} "$@"',
+        *("--minority", "--only=minority links narrow", "--seed=1"),
+    )
+    assert done.returncode == OUTAGE, done.stdout + done.stderr
+    found = json.loads(done.stdout)
+    assert (found["healthy_terms_lost"], found["outages"]) == (len(bystanders.GROUPS), 0)
 
 
 def test_old_output_does_not_count_as_a_running_program(tmp_path, monkeypatch):
@@ -138,6 +156,7 @@ def test_faults_are_selected_by_name_pattern_and_target():
     done = chaos("--list", "--json", "--only=killed,guardian *", "--skip=members", "--skip=* off")
     assert json.loads(done.stdout) == {
         "nodes": ["killed"],
+        "minority": [],
         "members": [],
         "agents": ["guardian frozen", "guardian killed"],
         "failsafe": [],

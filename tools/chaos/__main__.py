@@ -9,6 +9,11 @@ A second group runs a program under coord-agent. Its hosts get blocked logs, slo
 disks, exhausted resources, frozen and killed processes, and clones, with and without a network cut.
 The programs' own output must show that no two ran at once and that one ran after every fault.
 
+Twelve further primaries, the bystanders, get no faults. None may lose its term while a majority of
+nodes is healthy, unless this machine was starved at the time. To test that, the run starts with
+faults of the largest minority of nodes: freezes, slow, hung and full disks, and slow links. With
+--minority, the run has only these, and a starved machine is no excuse.
+
 For the last quarter of the run, both groups are in failsafe mode. They get outages of all nodes,
 alone and with a cut, a killed or a frozen member, and are cut off from the nodes. The run checks
 that primaries never overlap and that the groups recover. With --failsafe, it also checks that each
@@ -18,7 +23,7 @@ Exit status:
 
     0   passed
     1   a safety guarantee was violated
-    2   an outage lasted too long
+    2   an outage lasted too long, or a bystander lost its term
     3   no result: the fault selection is invalid, the run was aborted, or this system cannot
         create namespaces or mount FUSE
 """
@@ -36,7 +41,7 @@ import tempfile
 from pathlib import Path
 
 from tools.chaos import cgroups
-from tools.chaos.catalog import AnyFault, select
+from tools.chaos.catalog import TARGETS, AnyFault, select
 from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
 from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 
@@ -67,8 +72,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, members, agents, failsafe) or a kind (disks, clocks); repeat the option or "
-        "separate with commas",
+        "(nodes, minority, members, agents, failsafe) or a kind (disks, clocks); repeat the option "
+        "or separate with commas",
     )
     parser.add_argument(
         "--skip",
@@ -79,7 +84,14 @@ def parse_options() -> argparse.Namespace:
         help="do not inject these; same syntax as --only",
     )
     parser.add_argument("--list", action="store_true", help="list the selected faults and exit")
-    parser.add_argument(
+    campaign = parser.add_mutually_exclusive_group()
+    campaign.add_argument(
+        "--minority",
+        action="store_true",
+        help="inject only the faults of a minority of nodes, for up to five leases each, and fail "
+        "if a bystander with the default lease loses its term, even on a starved machine",
+    )
+    campaign.add_argument(
         "--failsafe",
         action="store_true",
         help="use failsafe mode for the whole run, give half of the time to its faults, and fail "
@@ -96,7 +108,10 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, help="repeat the faults of an earlier run, in order")
     parser.add_argument("--json", action="store_true", help="print only the result, as JSON")
     parser.add_argument("--keep", action="store_true", help="keep the logs even if the run passes")
-    return parser.parse_args()
+    args = parser.parse_args()
+    if args.minority:
+        args.skip += [target for target in TARGETS if target != "minority"]
+    return args
 
 
 def split_patterns(text: str) -> list[str]:

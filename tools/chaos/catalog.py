@@ -4,20 +4,23 @@ from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
+from tools.chaos import minority_faults
 from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
 from tools.chaos.failsafe_faults import FAILSAFE_FAULTS
 from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS
+from tools.chaos.minority_faults import MINORITY_FAULTS
 
 AnyFault = Callable[..., Any]
 """A `FailsafeFault` for the target "failsafe", and otherwise a `Fault`."""
 TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "nodes": NODE_FAULTS,
+    "minority": MINORITY_FAULTS,
     "members": MEMBER_FAULTS,
     "agents": AGENT_FAULTS,
     "failsafe": FAILSAFE_FAULTS,
 }
 REQUIREMENTS = {
-    "disks": {*DISK_FAULTS, *NEED_DISKS},
+    "disks": {*DISK_FAULTS, *NEED_DISKS, *minority_faults.NEED_DISKS},
     "clocks": set(CLOCK_FAULTS),
     "process limits": set(NEED_CGROUPS),
     "agents": set(AGENT_FAULTS),

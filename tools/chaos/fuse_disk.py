@@ -1,6 +1,6 @@
 """The simulator's MemoryDisk as a FUSE file system, for disk faults in real processes.
 
-It can lose unsynced writes, be slow, be full or fail. This module implements the kernel protocol in
+It can lose unsynced writes, be slow, hang, be full or fail. This module implements the protocol in
 include/uapi/linux/fuse.h directly. It supports only what a node or an agent needs: one flat
 directory without links or permissions, whose files are appended to, overwritten from their start,
 truncated, renamed and removed.
@@ -51,6 +51,8 @@ class FuseDisk:
         self._capacity_bytes = capacity_bytes
         self._names = {ROOT_INODE: ""}
         self._lock = threading.Lock()
+        self._syncs_return = threading.Event()
+        self._syncs_return.set()
         self._device = os.open("/dev/fuse", os.O_RDWR)
         user = f"user_id={os.getuid()},group_id={os.getgid()}"
         options = f"fd={self._device},rootmode=40000,{user}"
@@ -67,15 +69,20 @@ class FuseDisk:
         with self._lock:
             self.memory.crash(rng)
 
-    def fill(self) -> None:
+    def fill(self, leave_bytes: int = 0) -> None:
         with self._lock:
-            self.memory.capacity_bytes -= self.memory.free_bytes()
+            self.memory.capacity_bytes -= self.memory.free_bytes() - leave_bytes
+
+    def hang(self) -> None:
+        """The next fsync, and every request after it, waits for `repair`."""
+        self._syncs_return.clear()
 
     def repair(self) -> None:
         """Remove all faults."""
         self.memory.capacity_bytes, self.memory.sync_ms = self._capacity_bytes, 0
         self.rename_ms = 0
         self.memory.failing.clear()
+        self._syncs_return.set()
 
     # ---- the kernel's requests ----
 
@@ -103,6 +110,7 @@ class FuseDisk:
                 continue
             if operation == FSYNC:
                 time.sleep(self.memory.sync_ms / 1000)
+                self._syncs_return.wait()
             elif operation in (RENAME, RENAME_2):
                 time.sleep(self.rename_ms / 1000)
             with suppress(FileNotFoundError):  # The calling process was killed meanwhile.

@@ -1,8 +1,9 @@
 """Inject faults and evaluate the run.
 
 Faults affect at the same time as many nodes as the cluster tolerates, one member and one agent's
-host. The faults of failsafe mode follow, one at a time. `__main__` runs this module in private
-namespaces and passes its options as one JSON argument.
+host. The nodes first get the faults of a minority, and then all others. The faults of failsafe mode
+follow, one at a time. `__main__` runs this module in private namespaces and passes its options as
+one JSON argument.
 """
 
 import argparse
@@ -13,10 +14,12 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from coord.errors import CoordError
+from tools.chaos import bystanders
 from tools.chaos.agents import AGENTS, TIMEOUT_S
 from tools.chaos.catalog import REQUIREMENTS, AnyFault, select
 from tools.chaos.checker import (
@@ -33,6 +36,7 @@ from tools.chaos.checker import (
 from tools.chaos.failsafe_faults import FailsafeFault, Subject, Trial
 from tools.chaos.failsafe_groups import Agents, FailsafeGroup, Gateways
 from tools.chaos.faults import CLUSTER_WIDE, EXEMPT_FROM_BOUND, Fault
+from tools.chaos.healthy_terms import LostTerm, TermCheck, Trouble
 from tools.chaos.testbed import Testbed
 from tools.harness.payments import GATEWAYS, LEASE_MS
 
@@ -46,6 +50,10 @@ LEADER_BIAS = 0.7
 """The probability that a single-host fault targets the leader or the primary."""
 FAILSAFE_SHARE, STRICT_FAILSAFE_SHARE = 0.25, 0.5
 """The part of the time for the faults of failsafe mode, without and with --failsafe."""
+MINORITY_SHARE = 0.45
+"""The part of the nodes' time for the faults of a minority: in three minutes, one of each."""
+MINORITY_LEASES, STRICT_MINORITY_LEASES = (1.4, 1.6), (0.5, 5.0)
+"""The duration of such a fault in the bystanders' leases, without and with --minority."""
 
 
 @dataclass(slots=True)
@@ -56,6 +64,8 @@ class Campaign:
     faults: Counter[str] = field(default_factory=Counter)
     injected_ns: list[int] = field(default_factory=list)
     exempt_spans: list[Span] = field(default_factory=list)
+    troubles: list[Trouble] = field(default_factory=list)
+    bystanders_until_ns: int = 0
     affected: set[str] = field(default_factory=set)
     """The hosts that have a fault now."""
     unrecovered: list[str] = field(default_factory=list)
@@ -127,9 +137,62 @@ class Campaign:
             self.log_event(f"{affected}: recovered")
         except (CoordError, TimeoutError) as error:
             self.unrecovered.append(f"{affected} after {fault_name}: {error!r}")
+        if victim in self.testbed.nodes:
+            nodes = self.testbed.nodes if fault in CLUSTER_WIDE else (victim,)
+            self.troubles.append(Trouble(nodes, fault_name, Span(at_ns, time.monotonic_ns())))
         if fault in EXEMPT_FROM_BOUND:
             index = self.exempt_spans.index(Span(at_ns, sys.maxsize))
             self.exempt_spans[index] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
+
+    async def inject_in_minority(
+        self,
+        faults: Mapping[str, Fault],
+        until_s: float,
+        leases: tuple[float, float],
+        rng: random.Random,
+    ) -> None:
+        """As `inject_repeatedly`, but each fault hits as many nodes as leave a majority."""
+        testbed, lease_s = self.testbed, self.testbed.bystander_lease_ms / 1000
+        while faults:
+            for fault_name in rng.sample(list(faults), len(faults)):
+                if time.monotonic() > until_s or self.unrecovered:
+                    return
+                names = rng.sample(testbed.nodes, len(testbed.nodes))
+                try:
+                    if rng.random() < LEADER_BIAS:
+                        names.sort(key=(await testbed.leader()).__ne__)
+                    victims = tuple(names[: (len(names) - 1) // 2])
+                    duration_s = rng.uniform(*leases) * lease_s
+                    await self._trouble(victims, fault_name, faults[fault_name], duration_s, rng)
+                except (CoordError, TimeoutError) as error:
+                    self.unrecovered.append(f"after {fault_name}: {error!r}")
+                # A lease that runs out during the next fault then began after this one.
+                await asyncio.sleep(lease_s / 3)
+
+    async def _trouble(
+        self,
+        victims: tuple[str, ...],
+        fault_name: str,
+        fault: Fault,
+        duration_s: float,
+        rng: random.Random,
+    ) -> None:
+        """The failover bound does not apply, because it assumes fast disks and links."""
+        affected, at_ns = " and ".join(victims), time.monotonic_ns()
+        self.log_event(f"{affected}: {fault_name}")
+        self.faults[fault_name] += 1
+        try:
+            async with AsyncExitStack() as stack:
+                for victim in victims:
+                    await stack.enter_async_context(fault(self.testbed, victim, rng))
+                await asyncio.sleep(duration_s)
+            self.log_event(f"{affected}: {fault_name} is over")
+            for victim in victims:
+                await self.testbed.wait_for_recovery(victim)
+            self.log_event(f"{affected}: recovered")
+        finally:
+            self.troubles.append(Trouble(victims, fault_name, Span(at_ns, time.monotonic_ns())))
+            self.exempt_spans.append(Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000))
 
     async def inject_in_failsafe(
         self,
@@ -198,6 +261,39 @@ async def verify_cluster(campaign: Campaign) -> bool:
     return status != 1
 
 
+async def inject_in_nodes(
+    campaign: Campaign, faults: dict[str, dict[str, AnyFault]], args: argparse.Namespace
+) -> None:
+    nodes, left_s = campaign.testbed.nodes, campaign.until_s - time.monotonic()
+    await campaign.inject_in_minority(
+        faults["minority"],
+        campaign.until_s - ((1 - MINORITY_SHARE) * left_s if faults["nodes"] else 0),
+        STRICT_MINORITY_LEASES if args.minority else MINORITY_LEASES,
+        random.Random(f"{args.seed} minority"),
+    )
+    await asyncio.gather(
+        *(
+            campaign.inject_repeatedly(
+                nodes, faults["nodes"], random.Random(f"{args.seed} nodes {n}")
+            )
+            for n in range((len(nodes) - 1) // 2)
+        )
+    )
+
+
+def check_terms(campaign: Campaign, *, strict: bool) -> tuple[list[LostTerm], float]:
+    """Return the terms that bystanders should have kept, and the primary-seconds checked."""
+    testbed, end_ns = campaign.testbed, campaign.bystanders_until_ns
+    if not end_ns:
+        return [], 0
+    stalls = [] if strict else [testbed.stalls, bystanders.read_stalls(testbed.bystander_output)]
+    check = TermCheck(len(testbed.nodes), testbed.bystander_lease_ms, campaign.troubles, stalls)
+    claims = bystanders.read_all_claims(testbed.bystander_output)
+    return check.lost_terms(claims, end_ns), check.checked_s(
+        claims, Span(campaign.started_ns, end_ns)
+    )
+
+
 async def inject(
     campaign: Campaign,
     groups: Sequence[FailsafeGroup],
@@ -210,17 +306,13 @@ async def inject(
         share = STRICT_FAILSAFE_SHARE if args.failsafe else FAILSAFE_SHARE
         campaign.until_s -= share * args.minutes * 60
     await asyncio.gather(
-        *(
-            campaign.inject_repeatedly(
-                testbed.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}")
-            )
-            for n in range((len(testbed.nodes) - 1) // 2)
-        ),
+        inject_in_nodes(campaign, faults, args),
         campaign.inject_repeatedly(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
         campaign.inject_repeatedly(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
     )
     try:
         await testbed.wait_until_healthy()
+        campaign.bystanders_until_ns = await testbed.stop_bystanders()
         if not campaign.unrecovered:
             await testbed.wait_for_agents()
         if faults["failsafe"] and not campaign.unrecovered and time.monotonic() < end_s:
@@ -234,7 +326,8 @@ async def inject(
 async def run(args: argparse.Namespace) -> int:
     seed = args.seed
     agent = None if args.no_agents else Path(args.agent)
-    testbed = Testbed(Path(args.folder), seed, args.nodes, agent)
+    lease_ms = bystanders.STRICT_LEASE_MS if args.minority else bystanders.LEASE_MS
+    testbed = Testbed(Path(args.folder), seed, args.nodes, agent, lease_ms)
     selected = select(args.only, args.skip, [] if agent else ["agents"])
     if "disks" in testbed.unavailable and any(
         REQUIREMENTS["disks"] & names.keys() for names in selected.values()
@@ -256,7 +349,7 @@ async def run(args: argparse.Namespace) -> int:
         groups = failsafe_groups(testbed, agent)
         try:
             faults = select(args.only, args.skip, list(testbed.unavailable))
-            await testbed.wait_for_agents()
+            await asyncio.gather(testbed.wait_for_agents(), testbed.start_bystanders())
             for group in groups if args.failsafe else ():
                 await group.turn_on()
                 if reason := await group.why_not_ready():
@@ -291,6 +384,7 @@ async def run(args: argparse.Namespace) -> int:
             bound_ms,
         )
         accounts = testbed.accounts()
+        lost_terms, checked_s = check_terms(campaign, strict=args.minority)
         result = {
             "seed": seed,
             "nodes": args.nodes,
@@ -305,6 +399,8 @@ async def run(args: argparse.Namespace) -> int:
             "outages": sum(outage.too_long for outage in found)
             + len(campaign.unrecovered)
             + len(late),
+            "healthy_terms_lost": len(lost_terms),
+            "healthy_primary_s": round(checked_s),
             "payments": accounts.acknowledged,
             "terms": len({claim.term for own in claims for claim in own}),
             "program_runs": len(runs),
@@ -321,12 +417,18 @@ async def run(args: argparse.Namespace) -> int:
     for message in campaign.unrecovered:
         campaign.log_event(f"did not recover: {message}")
     log_failures(campaign, found, overlapping)
+    for lost in lost_terms:
+        at_s = (lost.at_ns - campaign.started_ns) / 1e9
+        campaign.log_event(
+            f"{lost.member} lost term {lost.term} at {at_s:.2f} s although a majority was "
+            f"healthy: {'; '.join(lost.faults) or 'no node had a fault'}"
+        )
     print(json.dumps(result) if args.json else format_table(result), flush=True)
     if any(
         result[key] for key in ("overlaps", "lost", "duplicated", "terms_back", "nodes_disagree")
     ):
         return VIOLATION
-    return OUTAGE if result["outages"] else CLEAN
+    return OUTAGE if result["outages"] or lost_terms else CLEAN
 
 
 def log_failures(campaign: Campaign, found: Sequence[Outage], overlaps: Sequence[Overlap]) -> None:

@@ -1,4 +1,4 @@
-"""A user-space router that connects the hosts and can drop or delay their packets.
+"""A user-space router that connects the hosts and can drop, delay or throttle their packets.
 
 Each host is a network namespace whose only device is a TUN interface that ends in this process. A
 network fault is a rule for a set of senders and receivers, so no firewall or special kernel module
@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from fcntl import ioctl
 from itertools import count
+from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,23 +30,37 @@ READ_BATCH = 64
 """Packets read from one host before the next is served."""
 DELAYED_MAX = 20_000
 """The limit on delayed packets, above what slow links normally hold. Further ones are dropped."""
+QUEUE_S = 0.5
+"""A link with limited bandwidth queues the packets of this much time, and drops further ones."""
 NICENESS = -10
 """On a busy machine the hosts should be slow, not the router thread."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkConditions:
-    """Loss and delay on a link. The default drops every packet."""
+    """Loss, delay and bandwidth of a link. The default drops every packet."""
 
     loss: float = 1.0
     delay_s: float = 0.0
     jitter_s: float = 0.0
+    bits_per_s: float = inf
+    """Shared by all packets that the rule applies to."""
 
 
-class Rule(NamedTuple):
+@dataclass(slots=True)
+class Rule:
     senders: frozenset[int]
     receivers: frozenset[int]
     conditions: LinkConditions
+    sent_s: float = 0.0
+    """When the last queued packet will have left."""
+
+    def enqueue(self, size: int, now_s: float) -> float | None:
+        """Return when a packet of this size will have left, or None if the queue is full."""
+        if self.sent_s - now_s > QUEUE_S:
+            return None
+        self.sent_s = max(self.sent_s, now_s) + 8 * size / self.conditions.bits_per_s
+        return self.sent_s
 
 
 class Host(NamedTuple):
@@ -143,21 +158,25 @@ class Network:
         if packet[0] >> 4 != 4 or not packet.startswith(NETWORK, 16):
             return
         receiver = packet[19]
-        conditions = self._find_conditions(sender, receiver)
-        if conditions is None:
+        rule = self._find_rule(sender, receiver)
+        if rule is None:
             self._deliver(receiver, packet)
-        elif self._rng.random() >= conditions.loss and len(self._delayed) < DELAYED_MAX:
+            return
+        conditions = rule.conditions
+        if self._rng.random() < conditions.loss or len(self._delayed) >= DELAYED_MAX:
+            return
+        if (sent_s := rule.enqueue(len(packet), time.monotonic())) is not None:
             # Jitter does not reorder packets, as on a single path.
             jitter_s = self._rng.uniform(-conditions.jitter_s, conditions.jitter_s)
-            due = time.monotonic() + max(0.0, conditions.delay_s + jitter_s)
+            due = sent_s + max(0.0, conditions.delay_s + jitter_s)
             due = max(due, self._latest.get((sender, receiver), 0.0))
             self._latest[sender, receiver] = due
             heapq.heappush(self._delayed, (due, next(self._numbers), receiver, packet))
 
-    def _find_conditions(self, sender: int, receiver: int) -> LinkConditions | None:
+    def _find_rule(self, sender: int, receiver: int) -> Rule | None:
         for rule in self._rules:
             if sender in rule.senders and receiver in rule.receivers:
-                return rule.conditions
+                return rule
         return None
 
     def _deliver(self, receiver: int, packet: bytes) -> None:

@@ -16,7 +16,8 @@ import coord
 from coord.config import analyze_timing, load
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
-from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs
+from tools.chaos import bystanders
+from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs, deadline
 from tools.chaos.checker import Stall
 from tools.chaos.dns import DnsServer
 from tools.chaos.fuse_disk import FuseDisk
@@ -41,12 +42,14 @@ LATE_S = 0.005
 class Testbed(PaymentService):
     """Nodes, three gateways with their ledger and customers, and programs under agents."""
 
-    def __init__(self, folder: Path, seed: int, nodes: int, agent: Path | None) -> None:
+    def __init__(
+        self, folder: Path, seed: int, nodes: int, agent: Path | None, bystander_lease_ms: int
+    ) -> None:
         """`agent`: the `coord-agent` executable, or None to run no agents."""
         self.agent_names = AGENTS if agent else ()
         self.nodes = tuple(f"n{number}" for number in range(1, nodes + 1))
         self.network = Network(folder, seed)
-        names = (*self.nodes, *GATEWAYS, CUSTOMERS, *AGENTS, CLONE)
+        names = (*self.nodes, *GATEWAYS, CUSTOMERS, *AGENTS, CLONE, bystanders.HOST)
         self.hosts = {name: self.network.add_host(name, n) for n, name in enumerate(names, 1)}
         self.here = self.network.add_host("here", len(names) + 1, here=True)
         self.network.start()
@@ -62,7 +65,7 @@ class Testbed(PaymentService):
         cluster = LocalCluster(
             folder / "coord",
             nodes=nodes,
-            settings=SETTINGS + GROUP_CONFIG,
+            settings=SETTINGS + GROUP_CONFIG + bystanders.group_config(bystander_lease_ms),
             security='insecure = "really"',
             places=[
                 Place(name, self.logs[name].redirect + self._enter(name)) for name in self.nodes
@@ -70,6 +73,9 @@ class Testbed(PaymentService):
         )
         super().__init__(folder, cluster)
         self.stalls: list[Stall] = []
+        self.bystander_lease_ms = bystander_lease_ms
+        self.bystander_output = folder / "bystander-claims"
+        self._bystanders: asyncio.subprocess.Process | None = None
         self.programs = Programs(folder / "programs")
         self.agents: dict[str, AgentHost] = {}
         if agent:
@@ -193,6 +199,36 @@ class Testbed(PaymentService):
             yield
         finally:
             self.allow_restart(name)
+
+    async def start_bystanders(self) -> None:
+        """Start them, and wait until each is primary."""
+        self.bystander_output.mkdir()
+        self._bystanders = await spawn(
+            *self._enter(bystanders.HOST),
+            *(sys.executable, "-m", bystanders.__name__, str(self.bystander_output)),
+            log=self.folder / f"{bystanders.HOST}.log",
+            endpoints=self.cluster.endpoints,
+        )
+        await self._wait_for_bystanders(0)
+
+    async def stop_bystanders(self) -> int:
+        """Return a time that the claim of every term that was not lost includes."""
+        now_ns = time.monotonic_ns()
+        if self._bystanders:
+            try:
+                await self._wait_for_bystanders(now_ns)
+            finally:
+                signal_process(self._bystanders, signal.SIGKILL)
+                await self._bystanders.wait()
+        return now_ns
+
+    async def _wait_for_bystanders(self, since_ns: int) -> None:
+        async with deadline("not all bystanders were primary"):
+            while not all(  # noqa: ASYNC110
+                claims and claims[-1].to_ns > since_ns
+                for claims in bystanders.read_all_claims(self.bystander_output).values()
+            ):
+                await asyncio.sleep(POLL_S)
 
     # ---- waiting ----
 
