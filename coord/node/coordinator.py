@@ -24,6 +24,7 @@ from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
+from coord.node.health_log import HealthLog
 from coord.node.leader import Phase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
@@ -45,6 +46,7 @@ log = logging.getLogger("coord.node")
 REPORT_EVERY_S = 1.0
 REPORT_GAP_S = 0.1
 """The minimum interval between node reports, for those that are sent early."""
+QUORUM_CHECK_S = 0.25
 NOT_STARTED = EngineStatus(
     role=RaftRole.FOLLOWER,
     leader=None,
@@ -118,6 +120,7 @@ class Coordinator:
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
         self._clock_log = ClockLog()
+        self._health_log = HealthLog()
         self._fitness = Fitness(replica.leader)
         self._forwarder = Forwarder(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
@@ -177,6 +180,7 @@ class Coordinator:
         loop = asyncio.get_running_loop()
         self._started, self.waiting_for = True, ()
         reporting = loop.create_task(self._report_periodically())
+        watching = loop.create_task(self._watch_quorum())
         checking = loop.create_task(self.state_check.run())
         checking.add_done_callback(lambda _: self._wake.set())
         try:
@@ -186,7 +190,7 @@ class Coordinator:
                 for peer, message in ready.early:
                     self._links.send(peer, peer_pb2.Envelope(raft=message))
                 if ready.must_sync:
-                    await run_in_thread(self._journal_thread, self._engine.sync)
+                    await self._sync()
                 self._process(self._replica.finish(ready))
                 due_ms = self._replica.due_in_ms()
                 if self._wake.is_set() or due_ms == 0:
@@ -196,7 +200,24 @@ class Coordinator:
             await checking
         finally:
             reporting.cancel()
+            watching.cancel()
             checking.cancel()
+
+    async def _sync(self) -> None:
+        loop, period_s = asyncio.get_running_loop(), self._engine.poll_ms / 1000
+        timer: asyncio.TimerHandle
+
+        def poll() -> None:
+            nonlocal timer
+            timer = loop.call_later(period_s, poll)
+            for peer, envelope in self._replica.poll_sync():
+                self._links.send(peer, envelope)
+
+        timer = loop.call_later(period_s, poll)
+        try:
+            await run_in_thread(self._journal_thread, self._engine.sync)
+        finally:
+            timer.cancel()
 
     def _process(self, effects: Effects) -> None:
         for peer, envelope in effects.outbox:
@@ -241,7 +262,7 @@ class Coordinator:
             await asyncio.get_running_loop().run_in_executor(self._snapshot_thread, write)
         except CoordError as error:
             log.error("a snapshot could not be written", extra={"why": error.message})
-            self._replica.snapshot_failed()
+            self._replica.snapshot_failed(error.message)
         else:
             self._replica.snapshot_saved(job.index)
 
@@ -259,7 +280,7 @@ class Coordinator:
     def _send_report(self, peers: Sequence[NodeName]) -> None:
         message = peer_pb2.Talk(node_report=self.report())
         self._add_report(self.name, message.node_report)
-        self._note_quorum()
+        self._health_log.note_disk(message.node_report, asyncio.get_running_loop().time())
         for peer in peers:
             self._send(peer, message)
 
@@ -270,9 +291,16 @@ class Coordinator:
         if self._started:  # Earlier reports are queued, and arrive here a second time.
             self.state_check.on_report(report)
 
+    async def _watch_quorum(self) -> None:
+        while True:
+            self._note_quorum()
+            await asyncio.sleep(QUORUM_CHECK_S)
+
     def _note_quorum(self) -> None:
-        if self.status().quorum:
-            self._quorum_seen_s = asyncio.get_running_loop().time()
+        quorum, now_s = self.status().quorum, asyncio.get_running_loop().time()
+        self._health_log.note_majority(quorum, now_s)
+        if quorum:
+            self._quorum_seen_s = now_s
 
     def report_waiting(self, missing: tuple[NodeName, ...]) -> None:
         """Before `run`: tells the connected nodes that this one waits for those `missing`."""
@@ -286,6 +314,7 @@ class Coordinator:
     def report(self) -> peer_pb2.NodeReport:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
         report.node = self.name
+        report.snapshot_problem = self._replica.snapshot_problem
         report.streams = len(self._waiters.streams)
         self.state_check.add_to_report(report)
         self.cluster_clock.add_to_report(report)

@@ -47,6 +47,8 @@ def fill_report(
     report.role = status.role.value
     report.journal_bytes = status.journal_bytes
     report.sync_ms = status.sync_ms
+    report.sync_running_ms = status.sync_running_ms
+    report.disk_grade = status.disk
     report.abstaining = status.abstaining
     report.start_index = status.start_index
     stalls_ms = leases.stalls_ms()

@@ -309,7 +309,7 @@ class Stepper(ABC):
         """Starts a leadership transfer if a peer has a better disk, and returns that peer."""
         successor = self._handover.choose_successor()
         if successor is not None:
-            self._replicator.transfer_leadership(successor)
+            self._replicator.start_transfer(successor)
             log.warning(
                 "handing leadership to a node with a better disk",
                 extra={"peer": successor, "disk": self._health.grade.name.lower()},
@@ -358,7 +358,10 @@ class Stepper(ABC):
         would report a lost majority while entries still commit."""
         now_s, membership = self._clock.engine_s(), self._replicator.membership
         if status.role is RaftRole.LEADER:
-            wait_ms = self._settings.election_min_ms + min(2 * self._health.sync_ms, SYNC_WAIT_MS)
+            if self._health.running_ms >= SYNC_WAIT_MS:
+                return False
+            # A message and its reply can each wait for one sync, and then take another.
+            wait_ms = self._settings.election_min_ms + 4 * min(self._health.sync_ms, SYNC_WAIT_MS)
             answering = [
                 peer
                 for peer in status.peers
