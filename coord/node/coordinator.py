@@ -30,6 +30,7 @@ from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.progress import PeerProgress, Progress, fallen_behind
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
+from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
@@ -119,6 +120,7 @@ class Coordinator:
         self._listeners: list[Listener] = []
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
+        self._position = ReportPosition(replica.digests)
         self._clock_log = ClockLog()
         self._health_log = HealthLog()
         self._fitness = Fitness(replica.leader)
@@ -245,6 +247,9 @@ class Coordinator:
             self._report_due.set()
         if effects.checkpoint is not None:
             self.state_check.submit(effects.checkpoint)
+            self._position.on_checkpoint((effects.checkpoint.applied, effects.checkpoint.digest))
+        if self._position.answer_is_due(asyncio.get_running_loop().time()):
+            self._send_report(self._others)
         if effects.snapshot_job is not None:
             task = asyncio.get_running_loop().create_task(self._save_snapshot(effects.snapshot_job))
             self._saving.add(task)
@@ -279,6 +284,7 @@ class Coordinator:
 
     def _send_report(self, peers: Sequence[NodeName]) -> None:
         message = peer_pb2.Talk(node_report=self.report())
+        self._position.add_to_report(message.node_report, asyncio.get_running_loop().time())
         self._add_report(self.name, message.node_report)
         self._health_log.note_disk(message.node_report, asyncio.get_running_loop().time())
         for peer in peers:
@@ -334,6 +340,7 @@ class Coordinator:
             case "node_report":
                 self._add_report(peer, message.node_report)
                 self._fitness.receive(message.node_report)
+                self._position.on_report(message.node_report, asyncio.get_running_loop().time())
             case "call":
                 self._forwarder.handle_call(peer, message.call)
             case "answered":

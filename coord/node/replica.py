@@ -8,6 +8,7 @@ The order is a contract: `finish` must not be called before `sync` has returned,
 from any of the three means that the process must stop.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import ceil, inf
@@ -48,6 +49,8 @@ CHECKPOINT_TOKEN = 1 << 61
 the tokens of reads."""
 CHECKPOINT_MAX_AGE = 200
 """In entries. A node that replays its log skips older checkpoints."""
+DIGESTS_KEPT = 1024
+"""The history digests of this many entries are kept, to compare them with those of other nodes."""
 MIN_RESEND_MS = 10
 """The minimum delay of a step that only sends pending requests."""
 INBOX_MAX = 50_000
@@ -120,6 +123,7 @@ class Replica:
         self._snapshot_delay_ms = SNAPSHOT_RETRY_MS
         self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
         """For each unapplied entry: its Raft term, and when it reached this node's log."""
+        self.digests: deque[tuple[LogIndex, bytes]] = deque(maxlen=DIGESTS_KEPT)
         self._heartbeats = HeartbeatBuffer()
         self._pending = PendingRequests()
         self._batch_window = BatchWindow()
@@ -389,6 +393,7 @@ class Replica:
             self._answer_skipped(effects.events)
         for entry in ready.committed:
             events = self._apply(entry)
+            self.digests.append((entry.index, self.state.digest))
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()

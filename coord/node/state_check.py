@@ -34,6 +34,10 @@ INTERVAL_S, INTERVAL_FACTOR = 10.0, 200
 hash took if that is longer: hashing uses at most 0.5 % of a core."""
 MIN_INTERVAL_S, MIN_INTERVAL_FACTOR = 0.5, 10
 """The same limits for checkpoints that `coordctl verify` requests."""
+CHECKPOINT_LEVEL = 3
+"""Nodes below this feature level add no checkpoints, neither as leader nor for `verify`."""
+MIXED_INTERVAL_S = 2.0
+"""Beside such a node, every other node adds one at this interval."""
 CHECKPOINTS_KEPT = 4
 """Digests in a report, so that a node that lags can still be compared."""
 POLL_S = 0.5
@@ -150,6 +154,8 @@ class StateCheck:
     def _is_due(self, elapsed_s: float, cost_s: float) -> bool:
         if self._requested:
             return elapsed_s >= max(MIN_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
+        if any(0 < report.feature_level < CHECKPOINT_LEVEL for report in self._cluster.nodes()):
+            return elapsed_s >= max(MIXED_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
         return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
 
     def _compare(self) -> None:

@@ -3,11 +3,13 @@
 The command requests a checkpoint, at which every node hashes its whole state, and polls until each
 node has been compared with another at a checkpoint made after the command began. Nodes below
 feature level 3 have no checkpoints: for them, the digest of commands and outcomes is compared.
+That digest also compares the nodes of different releases.
 """
 
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import combinations
 
 import click
 
@@ -29,6 +31,8 @@ from coord.errors import Unavailable
 from coord.system import SystemClock
 
 CHECKPOINT_LEVEL = 3
+ANSWERING_LEVEL = 6
+"""From this level on, a node reports its digest for the indexes that other releases report."""
 MIN_POLLS = 40
 POLL_INTERVAL_S = 0.25
 """Nodes report about once a second: ten seconds are enough for a busy cluster, too."""
@@ -104,6 +108,9 @@ class Verification:
         self._compared: set[str] = set()
         self._history_only: set[str] = set()
         """Nodes with no peer of the same version to compare the whole state with."""
+        self._levels: dict[str, int] = {}
+        self._linked: set[tuple[int, int]] = set()
+        """Pairs of feature levels whose histories have been compared."""
         self._first_index: int | None = None
         self._digests: dict[tuple[int, int], dict[str, str]] = defaultdict(dict)
         """(Feature level, log index) -> node -> digest. Level 0 holds the history digests."""
@@ -111,8 +118,15 @@ class Verification:
 
     @property
     def not_compared(self) -> set[str]:
-        """Nodes that could not be compared with any other yet."""
-        return self.nodes - self._compared if len(self.nodes) > 1 else set()
+        """Nodes that could not be compared with any other yet, or whose release could not be
+        compared with the newest: each release might agree only with itself."""
+        newest = max(self._levels.values(), default=0)
+        unlinked = {
+            name
+            for name, level in self._levels.items()
+            if level < newest >= ANSWERING_LEVEL and (level, newest) not in self._linked
+        }
+        return (self.nodes - self._compared) | unlinked if len(self.nodes) > 1 else set()
 
     @property
     def complete(self) -> bool:
@@ -138,7 +152,8 @@ class Verification:
     def _compare(self, nodes: list[types_pb2.Node]) -> None:
         if self._first_index is None:
             self._first_index = self.index
-        levels = Counter(node.feature_level for node in nodes)
+        self._levels = {node.name: node.feature_level for node in nodes}
+        levels = Counter(self._levels.values())
         self._history_only = {
             node.name
             for node in nodes
@@ -153,6 +168,8 @@ class Verification:
             if node.digest:
                 compared = self._record(node.name, 0, node.applied_index, node.digest)
                 self._compared |= compared & self._history_only
+                seen = {self._levels[name] for name in compared if name in self._levels}
+                self._linked.update(combinations(sorted(seen), 2))
 
     def _record(self, node: str, level: int, index: int, digest: str) -> set[str]:
         """Returns the nodes that have been compared at this index."""
