@@ -37,6 +37,21 @@ class NodeClock:
 
 
 @dataclass
+class Bottleneck:
+    """A queue that messages leave at a limited rate. Several links may share one."""
+
+    bytes_per_s: float = 125_000
+    sent_bytes: int = 0
+    free_s: float = 0.0
+
+    def delay_s(self, now_s: float, size: int) -> float:
+        size += 66  # The headers of a packet.
+        self.sent_bytes += size
+        self.free_s = max(self.free_s, now_s) + size / self.bytes_per_s
+        return self.free_s - now_s
+
+
+@dataclass
 class Link:
     """One direction between two nodes."""
 
@@ -47,6 +62,7 @@ class Link:
     """Messages are dropped silently."""
     lost: float = 0.0
     doubled: float = 0.0
+    bottleneck: Bottleneck | None = None
 
 
 @dataclass
@@ -309,6 +325,8 @@ class Cluster:
             if link.cut or self.rng.fraction() < link.lost:
                 continue
             delay_s = link.delay_s + link.jitter_s * self.rng.fraction()
+            if link.bottleneck:
+                delay_s += link.bottleneck.delay_s(self.now_s, len(data))
             self.at(delay_s, lambda: self.deliver(name, other, start_count, data))
 
     def deliver(self, name: NodeName, other: NodeName, start_count: int, data: bytes) -> None:

@@ -1,0 +1,188 @@
+"""Bulk data on a link of 1 Mbit/s causes no election, hardly delays commits, and is sent once."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.core.nodes import Node
+from coord.store.v1.peer_pb2 import AppendReply, SnapshotChunk
+from tests.engine.cluster import SETTINGS, Bottleneck, Cluster
+from tests.engine.single_engine import SingleEngine
+
+MB = 1_000_000
+
+
+class Lagging(Cluster):
+    """`late` has missed the commands, and starts again behind a slow link."""
+
+    def __init__(self, size=3, *, commands=(), snapshot_bytes=0, tail_kept=20):
+        settings = replace(SETTINGS, tail_kept=tail_kept)
+        super().__init__(size, settings=settings, payload_bytes=snapshot_bytes)
+        self.head = self.wait_for_leader()
+        self.late, *self.healthy = (name for name in self.members if name != self.head)
+        self.run(0.2)
+        self.stop(self.late)
+        self.commit(*[b"%d" % number for number in range(30)], *commands)
+        self.run(0.1)
+        for name in (self.head, *self.healthy) if snapshot_bytes else ():
+            self.snapshot(name)
+        self.run(0.1)
+        self.slow = Bottleneck()
+        for (_, to), link in self.links.items():
+            link.bottleneck = self.slow if to == self.late else None
+        self.goal, self.term = self.status(self.head).last_index, self.status(self.head).raft_term
+
+    def caught_up(self):
+        return self.members[self.late].applied >= self.goal
+
+    def is_undisturbed(self):
+        return {status.raft_term for status in self.statuses().values()} == {self.term}
+
+    def commit_small(self):
+        """Returns how long a commit took, and pauses as a leader does between renewals."""
+        began_s = self.now_s
+        self.commit(b"at %f" % began_s)
+        took_s = self.now_s - began_s
+        self.run(0.05)
+        return took_s
+
+
+BACKLOGS = {
+    "snapshot": {"snapshot_bytes": MB},
+    "small entries": {"commands": [b"%1000d" % number for number in range(950)]},
+    "large entry": {"commands": [bytes(MB)]},
+    "snapshot that ends with a large entry": {"commands": [bytes(MB)], "snapshot_bytes": MB},
+    "log that is larger than the snapshot": {
+        "commands": [bytes([number]) * MB for number in range(4)],
+        "snapshot_bytes": MB,
+        "tail_kept": 1000,
+    },
+}
+
+
+@pytest.mark.parametrize("backlog", BACKLOGS)
+def test_a_follower_that_the_majority_needs_catches_up_without_an_election(backlog):
+    cluster = Lagging(**BACKLOGS[backlog])
+    for link in cluster.links.values():
+        link.delay_s = 0.02
+    cluster.start(cluster.late)
+    cluster.run(0.3)
+    cluster.stop(cluster.healthy[0])
+    cluster.until(cluster.caught_up, 12)
+    assert cluster.is_undisturbed()
+    assert cluster.slow.sent_bytes < 1.2 * MB
+
+
+@pytest.mark.parametrize(
+    ("backlog", "size"), [("snapshot", 5), ("small entries", 3), ("large entry", 3)]
+)
+def test_a_transfer_leaves_room_on_the_leaders_uplink(backlog, size):
+    cluster = Lagging(size, **BACKLOGS[backlog])
+    for (sender, _), link in cluster.links.items():
+        link.bottleneck = cluster.slow if sender == cluster.head else None
+    cluster.start(cluster.late)
+    end_s = cluster.now_s + 15
+    while not cluster.caught_up():
+        assert cluster.commit_small() < 0.15
+        assert cluster.now_s < end_s
+    assert cluster.is_undisturbed()
+
+
+def test_a_large_entry_reaches_four_followers_over_one_uplink():
+    cluster = Cluster(5)
+    head, uplink = cluster.wait_for_leader(), Bottleneck()
+    cluster.commit(bytes(MB))  # What was learned about the fast link must not last.
+    cluster.run(2)
+    for (sender, _), link in cluster.links.items():
+        link.bottleneck = uplink if sender == head else None
+    cluster.propose(head, b"x" * 200_000)
+    cluster.until(lambda: b"x" * 200_000 in cluster.acknowledged)
+    assert list(cluster.leaders.values()) == [head]
+
+
+def test_a_joining_node_is_filled_over_a_slow_link():
+    cluster = Lagging(snapshot_bytes=MB)
+    new = cluster.join("n4")
+    cluster.links[cluster.head, new].bottleneck = cluster.slow
+    cluster.set_nodes(cluster.head, cluster.roster(cluster.head).with_node(Node(name=new)))
+    cluster.until(lambda: cluster.members[new].applied > cluster.goal, 12)
+    assert cluster.slow.sent_bytes < 1.2 * MB
+
+
+@pytest.mark.parametrize("backlog", ["snapshot", "large entry"])
+@pytest.mark.parametrize("interruption", ["connection", "election", "leader"])
+def test_a_transfer_resumes(backlog, interruption):
+    cluster = Lagging(**BACKLOGS[backlog])
+    cluster.start(cluster.late)
+    cluster.run(4)
+    if interruption == "leader":
+        cluster.stop(cluster.head)
+    else:
+        if backlog == "snapshot":
+            cluster.commit_small()
+            cluster.snapshot(cluster.head)
+        cluster.reconnect()
+    if interruption == "election":
+        cluster.stop(cluster.healthy[0])
+        cluster.cut(cluster.head)
+        cluster.run(1)
+        cluster.heal()
+    cluster.until(cluster.caught_up)
+    assert cluster.is_undisturbed() == (interruption == "connection")
+    assert cluster.slow.sent_bytes < 1.2 * MB
+
+
+def test_one_snapshot_is_enough_while_the_leader_takes_newer_ones():
+    cluster = Lagging(snapshot_bytes=MB)
+    cluster.start(cluster.late)
+    for _ in range(120):
+        cluster.commit_small()
+        cluster.commit_small()
+        cluster.snapshot(cluster.head)
+    late, status = cluster.members[cluster.late], cluster.status(cluster.head)
+    assert (late.installs, late.applied) == (1, status.last_index)
+    assert status.last_index - status.first_index < 30, "the log is compacted again"
+
+
+def test_the_log_that_is_kept_for_a_transfer_is_bounded():
+    cluster = Lagging(snapshot_bytes=MB, tail_kept=0)
+    cluster.start(cluster.late)
+    cluster.run(1)
+    for number in range(4):
+        cluster.commit(bytes([number]) * MB)
+        cluster.snapshot(cluster.head)
+    cluster.run(0.1)
+    assert cluster.status(cluster.head).first_index > cluster.goal
+    cluster.goal = cluster.status(cluster.head).last_index
+    cluster.until(cluster.caught_up, 20)
+
+
+# ---- beside earlier releases ----
+
+
+def test_a_follower_that_knows_no_parts_gets_the_entry_whole():
+    cluster = Lagging(commands=[bytes(MB)])
+    send = cluster.send
+
+    def send_without_parts(name, other, message):
+        if message.HasField("append"):
+            message.append.ClearField("part")
+        send(name, other, message)
+
+    cluster.send = send_without_parts
+    cluster.start(cluster.late)
+    cluster.run(0.1)
+    cluster.stop(cluster.healthy[0])
+    cluster.until(cluster.caught_up)
+    assert cluster.is_undisturbed()
+
+
+def test_a_leader_that_starts_with_a_large_chunk_is_told_where_to_continue():
+    node = SingleEngine()
+    chunk = SnapshotChunk(last_index=9, last_term=1, total_bytes=9, data=b"first")
+    node.deliver("n2", 1, snapshot_chunk=chunk)
+    ready = node.deliver("n2", 2, append={"previous_index": 9, "previous_term": 1, "sequence": 1})
+    assert [message.append_reply.reset for _, message in ready.outbox] == [True]
+    replies = [message.append_reply for _, message in node.step(0.1).outbox]
+    assert replies == [AppendReply(sequence=2, snapshot_bytes=5)]
+    assert node.step(0.05).outbox == []
