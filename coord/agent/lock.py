@@ -22,6 +22,7 @@ from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
 from coord.client.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.directory import NodeDirectory
+from coord.client.session import LeaseTracker
 from coord.client.timers import DeadlineTimer
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.host_clock import member_clock
@@ -95,6 +96,8 @@ class LockedCommand:
             self._clock, self._guardian.connect, pauses=self._clock.pauses
         )
         self._supervisor = Supervisor(Rules(always=False, stop_timeout_ms=request.stop_timeout_ms))
+        tracker = LeaseTracker()
+        tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
         self._member = aio.Member(
             request.group,
             f"lock-{host}-{suffix}",
@@ -108,6 +111,7 @@ class LockedCommand:
             on_demote=self._on_demote,
             end_stuck_callbacks=False,  # The guardian bounds the wait in `_on_demote`.
             clock=self._clock,
+            tracker=tracker,
         )
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None

@@ -273,6 +273,7 @@ class ManagedMember:
         session = SessionHandoff.from_json(handoff.state["session"]) if handoff else None
         until_ms = handoff.until_ms if handoff else MemberMs(0)
         lease_tracker = HandoffTracker(self._set_session, session, until_ms)
+        lease_tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
         self._failsafe.tracker = lease_tracker
         if handoff and session and session.failsafe and "failsafe" in handoff.state:
             self._failsafe.restore(handoff.state["failsafe"], session.failsafe.view)

@@ -192,7 +192,11 @@ async def run_agent(
         saving = asyncio.create_task(known_nodes.keep_saved(config.state, config.discover))
         stack.callback(saving.cancel)
         reporter = Reporter(
-            config.endpoints, tls=config.tls, token=config.token, discover=config.discover
+            config.endpoints,
+            tls=config.tls,
+            token=config.token,
+            discover=config.discover,
+            state=config.state,
         )
         stack.push_async_callback(reporter.close)
         reporter.warm_up()
@@ -213,7 +217,9 @@ async def run_agent(
 
 
 async def _report_exits(parent: ParentClient, reporter: Reporter) -> None:
-    """Reports programs of the previous agent that exited before they could be handed off."""
+    """Sends the reports that earlier agents have kept, and reports programs of the previous agent
+    that exited before they could be handed off."""
+    await reporter.resume()
     while True:
         reporter.report(MonitoredMember(**await parent.exited_members.get()))
 

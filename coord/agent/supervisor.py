@@ -404,6 +404,10 @@ class Supervisor:
         max_ms = self._lease_ms // 4 - self.margin_ms
         return max(0, min(self.rules.stop_timeout_ms, max_ms))
 
+    def stop_margin_ms(self) -> int:
+        """From the stop request to the end of the lease."""
+        return self.margin_ms + self.grace_ms
+
     def _kill_deadline_ms(self) -> MemberMs:
         """When every process must be dead (rule 1)."""
         return self._until_ms - self.margin_ms

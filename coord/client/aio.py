@@ -107,7 +107,8 @@ class Member(MemberAliases):
         - `token` is the token itself, the `Path` of a file that holds it, or a function that
           returns it. Files, also those of `tls`, and functions are read again for new connections.
         - `state_file` lets a restarted process resume as the same member. Without it, the process
-          joins as a new one when the old lease has run out.
+          joins as a new one when the old lease has run out. In failsafe mode, it also keeps the
+          proof of a clean stop across a reboot.
         - `drillable` allows an operator's drill to kill or freeze this process.
         - `witness` is the socket of the coord-agent on this host, by default the environment
           variable COORD_WITNESS. With it, a killed process is replaced at once instead of when its
@@ -391,10 +392,10 @@ class Member(MemberAliases):
             return
         try:
             await driver.leave()
-            await self._registration.wait_saved()
         finally:
             await driver.close()
             fork.note_closed(self)
+        await self._registration.wait_saved()
 
     def _describe_process(self) -> str:
         return f"{socket.gethostname()} pid {os.getpid()}"

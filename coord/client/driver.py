@@ -371,7 +371,7 @@ class SessionDriver:
             self._notify_waiters()
             if self.on_update is not None:
                 self.callbacks.notify("the update callback", self.on_update)
-        self._failsafe.log_changes()
+        self._failsafe.follow_lease()
 
     def _execute(self, action: Action) -> None:
         match action:

@@ -112,14 +112,22 @@ class HandoffTracker(LeaseTracker):
         promotions: list[Action] = [Promote(slot, term) for slot, term in handoff.terms]
         return promotions + self._due(now)
 
+    def drop_endpoint(self) -> None:
+        """No later process gets the key of the failsafe port."""
+        self.endpoint = None
+        self._publish_changes()
+
     def _due(self, now: MemberMs) -> list[Action]:
         # Every event ends with this call, before any of its actions is executed.
         actions = super()._due(now)
+        self._publish_changes()
+        return actions
+
+    def _publish_changes(self) -> None:
         state = self._handoff_state()
         if state != self._published:
             self._published = state
             self._publish(state)
-        return actions
 
     def _handoff_state(self) -> SessionHandoff | None:
         releasing = self.stopping or self._releases or self._leaving or self._closing

@@ -1,6 +1,7 @@
 """Answers "is this member primary?" from any thread, without blocking."""
 
 import os
+from collections.abc import Callable
 
 from coord.client.session import Authority, LeaseTracker
 from coord.host_clock import PauseMeter
@@ -24,6 +25,11 @@ class Ownership:
     def lease_ms(self) -> int:
         """The session's lease duration; 0 before there is a session."""
         return self._tracker.lease_ms
+
+    @property
+    def stop_margins(self) -> list[Callable[[], int]]:
+        """See `FailsafeTracker.stop_margins`."""
+        return self._tracker.failsafe.stop_margins
 
     @property
     def inherited(self) -> bool:

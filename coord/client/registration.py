@@ -7,6 +7,7 @@ from pathlib import Path
 
 from coord.api.v1 import member_pb2
 from coord.client.binding import ClusterBinding
+from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
 from coord.logqueue import sdk_logger
 from coord.ports import RandomSource
@@ -15,6 +16,8 @@ log = sdk_logger("coord.client.joining")  # Logger names are public and do not f
 
 SAVE_TIMEOUT_S = 0.5
 """How long joining and leaving wait for the state file."""
+STOP_SAVE_TIMEOUT_S = 5.0
+"""Instead, if the file gets the proof of a stop: without that, the group may wait for minutes."""
 
 
 class Registration:
@@ -40,7 +43,12 @@ class Registration:
         self.promise_ms = 0
         """The length of a failsafe promise that may not have ended, from this process or an earlier
         one. A restored cluster may not know that the member has to wait for it."""
+        self._save_timeout_s = SAVE_TIMEOUT_S
         open_request.resume_token = b""
+
+    @property
+    def has_file(self) -> bool:
+        return self._file is not None
 
     async def load(self) -> None:
         """Reads the state file in a thread: other members may share this event loop. Raises
@@ -60,6 +68,8 @@ class Registration:
                 )
             request.resume_token = bytes.fromhex(state["resume_token"])
             self.promise_ms = int(state.get("promise_ms", 0))
+            for stopped in state.get("stopped_certificates", ()):
+                self._add_stopped(bytes.fromhex(stopped).hex())
         except FileNotFoundError:
             pass
         # RuntimeError: no thread could be started.
@@ -103,10 +113,21 @@ class Registration:
             self.promise_ms = duration_ms
             self._save()
 
+    def stopped(self, certificate: bytes) -> None:
+        """No process will use this failsafe certificate again. That stays true, so any copy of the
+        state file may report it, at any time."""
+        self._add_stopped(fingerprint(certificate))
+        self._save_timeout_s = STOP_SAVE_TIMEOUT_S
+        self._save()
+
+    def _add_stopped(self, stopped: str) -> None:
+        kept = self._open_request.stopped_certificates
+        kept[:] = [*(one for one in kept if one != stopped), stopped][-STOPPED_KEPT:]
+
     async def wait_saved(self) -> None:
         """Waits briefly for the state file to be up to date."""
         if self._saving is not None:
-            await asyncio.wait({self._saving}, timeout=SAVE_TIMEOUT_S)
+            await asyncio.wait({self._saving}, timeout=self._save_timeout_s)
 
     def _save(self) -> None:
         """Writes in a thread: a slow disk must not delay heartbeats or any member's demotion."""
@@ -125,7 +146,8 @@ class Registration:
 
     def _encode(self) -> str:
         """Empty if there is nothing to keep."""
-        if not (self._open_request.resume_token or self._cluster.identity):
+        stopped = list(self._open_request.stopped_certificates)
+        if not (self._open_request.resume_token or self._cluster.identity or stopped):
             return ""
         state = {
             "group": self._open_request.group,
@@ -134,7 +156,7 @@ class Registration:
             "cluster": self._cluster.snapshot(),
             "promise_ms": self.promise_ms,
         }
-        return json.dumps(state)
+        return json.dumps(state | ({"stopped_certificates": stopped} if stopped else {}))
 
     def _read(self, path: Path) -> str:
         return path.read_text()

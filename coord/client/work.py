@@ -41,6 +41,14 @@ class WorkRunner:
         self._not_async = False
 
     async def run(self) -> None:
+        margins = self._driver.ownership.stop_margins
+        margins.append(self._stop_margin_ms)
+        try:
+            await self._run()
+        finally:
+            margins.remove(self._stop_margin_ms)
+
+    async def _run(self) -> None:
         driver, caller = self._driver, current_call.get()
         outer = caller.spawned if caller else None
         while True:
@@ -65,9 +73,11 @@ class WorkRunner:
 
     def _safe_ms(self) -> int:
         """The time until the work has to be cancelled, unless the lease is renewed."""
-        ownership = self._driver.ownership
-        margin_ms = ownership.lease_ms // 4 if self._margin_ms is None else self._margin_ms
-        return ownership.left_ms() - min(margin_ms, ownership.lease_ms // 2)
+        return self._driver.ownership.left_ms() - self._stop_margin_ms()
+
+    def _stop_margin_ms(self) -> int:
+        lease_ms = self._driver.ownership.lease_ms
+        return lease_ms // 4 if self._margin_ms is None else min(self._margin_ms, lease_ms // 2)
 
     async def _call_work(self, grant: Grant) -> None:
         if self._driver.ownership.term(grant.slot) != grant.term:

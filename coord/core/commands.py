@@ -382,6 +382,28 @@ class EndFailsafeWait:
     term: Term
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReportStopped:
+    """Sets `Successor.stopped`, if the member still has this certificate. From feature level 7."""
+
+    request_id: str
+    group: GroupName
+    member: MemberId
+    certificate: bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndWait:
+    """An operator declares a group's former primaries dead. Without a group: all primaries of the
+    cluster that this one was restored from. From feature level 7."""
+
+    request_id: str
+    group: GroupName = GroupName("")
+    reason: str = ""
+    actor: str = ""
+    at_ms: WallMs = WallMs(0)
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -406,4 +428,6 @@ Command: TypeAlias = (
     | ReportFailsafe
     | EndFailsafeWait
     | Configure
+    | ReportStopped
+    | EndWait
 )

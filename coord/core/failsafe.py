@@ -9,11 +9,16 @@ only to a member that such a primary has to ask. That member waits until its pro
 - An owner whose session expires may still be running. It is the *former primary* until a confirmed
   successor reports that its promises have ended, the failsafe limit has passed, or an operator
   declares it dead.
+- A successor has *stopped* if it says so itself, or if its witness saw it die. That is a fact about
+  one certificate, and stays true whoever delivers it, and however late. A primary that knows this
+  certificate is that successor or needs its promise, so it ends within one promise. The member's
+  next process takes the stopped one's place, on any host.
 
 tools/model/failsafe.pml is a model of these rules. The messages of `why_ineligible` can be stored
 in the replicated state and cannot be reworded (see `coord.core.fsm`).
 """
 
+import hashlib
 from dataclasses import replace
 
 from coord.core.ids import NO_SESSION, LogIndex, MemberId, Term
@@ -22,6 +27,13 @@ from coord.core.state import Failsafe, Group, GroupSpec, Session, State, Success
 
 SUCCESSORS_MAX = 16
 """The primary needs a promise from each of them, and every change is sent to all of them."""
+STOPPED_KEPT = 4
+"""How many of its stopped certificates a member keeps. Only the last that it registered matters."""
+
+
+def fingerprint(certificate: bytes) -> str:
+    """As in `Open.stopped_certificates` of the API."""
+    return hashlib.sha256(certificate).hexdigest()
 
 
 def find(record: Failsafe, member: MemberId) -> Successor | None:
@@ -93,6 +105,7 @@ def why_exposed(state: State, group: Group) -> str:
         links = ", ".join(f"{entry.member} at {entry.address}" for entry in failed)
         return (
             f"{owner.member} gets no answer from {links}; open that port, or set failsafe_address"
+            f"; if answers come too late to keep the work running, raise the lease"
         )
     if record.tested != record.version:
         return f"{owner.member} has not yet tested its links to the other members"
@@ -103,7 +116,13 @@ def why_exposed(state: State, group: Group) -> str:
 
 
 def settle(record: Failsafe, spec: GroupSpec) -> Failsafe | None:
-    """While no primary can be extending its lease, no change needs an acknowledgement."""
+    """Draws the conclusions from a change. A stopped successor shortens the wait for the former
+    primaries that know it. While no primary can be extending its lease, no change needs an
+    acknowledgement."""
+    if record.former_term and any(
+        entry.stopped and entry.key_since <= record.confirmed for entry in record.successors
+    ):
+        return replace(record, former_wait_ms=min(record.former_wait_ms, record.former_promise_ms))
     if record.armed or record.former_term:
         return record
     if not spec.failsafe_ms:
@@ -122,12 +141,21 @@ def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool
     version, old = new.since, find(record, new.member)
     if old is not None and old.incarnation == new.incarnation:
         new = replace(new, since=old.since)
+    if old is not None and old.certificate == new.certificate:
+        new = replace(new, key_since=old.key_since, stopped=old.stopped)
+    elif old is not None and old.stopped:
+        new = replace(new, key_since=old.key_since, since=min(new.since, old.key_since))
     others = [entry for entry in record.successors if entry.member != new.member]
     if len(others) >= SUCCESSORS_MAX:
         others.remove(next(entry for entry in others if entry.session not in state.sessions))
     return replace(
         record, version=version, successors=(*others, new), armed=record.armed or is_owner
     )
+
+
+def stopped(record: Failsafe, entry: Successor) -> Failsafe:
+    successors = (replace(one, stopped=True) if one is entry else one for one in record.successors)
+    return replace(record, successors=tuple(successors))
 
 
 def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:

@@ -155,7 +155,9 @@ class GroupSpec:
     failsafe_ms: int = _setting(
         0,
         "The primary continues for up to this long without the nodes, while every possible "
-        "successor promises it not to take over. It needs one slot. 0 or off turns the mode off.",
+        "successor promises it not to take over. It needs one slot. Choose minutes, such as 5m: "
+        "after a power loss of all members, the group waits this long. 0 or off turns the mode "
+        "off.",
     )
 
 

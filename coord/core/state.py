@@ -285,7 +285,14 @@ class Successor:
     promise_ms: int = 0
     """The length of the promises that it asks for as primary."""
     since: LogIndex = LogIndex(0)
-    """The version of the set that added this incarnation."""
+    """The version of the set that added this incarnation, or a stopped one that it replaces."""
+    key_since: LogIndex = field(default=LogIndex(0), repr=False)
+    """In this version and later ones, the member has this certificate or one that has `stopped`.
+    From feature level 7, like the following fields."""
+    witness: str = field(default="", repr=False)
+    """That of the session."""
+    stopped: bool = field(default=False, repr=False)
+    """No process will promise or extend a lease with this certificate again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -380,6 +387,8 @@ FAILSAFE_LEVEL = 5
 """From this feature level, a group may have `failsafe_ms`."""
 IDENTITY_LEVEL = 6
 """From this feature level, the cluster has a UID and ancestors, and host clocks are recorded."""
+STOP_PROOF_LEVEL = 7
+"""From this feature level, `ReportStopped` and `EndWait` are accepted."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

@@ -45,6 +45,9 @@ DIRECTED_RUNS = (
         faults=("operator_changes_an_unreachable_group", "restore_from_backup"), longest_limit=True
     ),
     DirectedRun(faults=("members_lose_the_nodes", *("member_joins", "member_is_cloned") * 2)),
+    DirectedRun(
+        faults=("hosts_shut_down", "members_lose_the_nodes", "member_is_cloned"), longest_limit=True
+    ),
     DirectedRun(faults=("member_stalls",), nodes=3),
 )
 """Those that a `--failsafe` campaign draws from."""

@@ -375,3 +375,10 @@ def test_a_replacement_that_lacks_the_incarnation_stops(listener):
         member.handle(member.tracker.listening(10_000, listener))
     member.run_until(12_970)
     assert "incarnation" in member.take(Demote)[0].why
+
+
+def test_a_primary_extends_nothing_with_a_certificate_that_it_has_not_registered(primary):
+    """The registered one may have been reported as stopped."""
+    primary.handle(primary.tracker.listening(0, replace(OWN, certificate=b"new")))
+    primary.run_until(2970)
+    assert not primary.is_primary

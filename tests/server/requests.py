@@ -59,6 +59,7 @@ _FIELDS = {
     "CreateGroup": {"name": "new"},
     "UpdateGroup": {"name": "g", "generation": 1},
     "DeleteGroup": {"name": "other"},
+    "EndWait": {"group": "g"},
     "GetGroup": {"name": "g"},
     "ListGroups": {},
     "Drain": {"group": "g", "member": "b"},

@@ -24,6 +24,9 @@ RESTART = "TERMS=3 RESTARTS=1"
 CLONE = "TERMS=3 JOINS=1 CLONE"
 MODE_OFF = "TERMS=2 JOINS=1 TOGGLES=2"
 RESTORE = "TERMS=2 JOINS=1 RESTORES=1"
+# The limit is long enough for a primary to outlast the shortened wait.
+STOP = "TERMS=2 JOINS=1 STOPS=1 LIMIT=5"
+STOP_AND_REBOOT = f"{STOP} CLONE"
 CHECKS = (
     Check("failovers", "TERMS=3"),
     Check("restart", RESTART),
@@ -33,6 +36,8 @@ CHECKS = (
     Check("clone", CLONE),
     Check("mode-off", MODE_OFF),
     Check("restore", RESTORE),
+    Check("stop", STOP),
+    Check("stop-and-reboot", STOP_AND_REBOOT),
     Check("no-waiting", "TERMS=2", "WAITING"),
     Check("no-unanimity", JOIN, "UNANIMITY"),
     Check("no-limit", JOIN, "LIMIT"),
@@ -46,6 +51,9 @@ CHECKS = (
     Check("no-incarnations", CLONE, "INCARNATIONS"),
     Check("no-off-confirmation", MODE_OFF, "OFF_CONFIRMATION"),
     Check("no-restore-wait", RESTORE, "RESTORE_WAIT"),
+    Check("no-stop-proof", STOP_AND_REBOOT, "STOP_PROOF"),
+    Check("no-stop-wait", STOP_AND_REBOOT, "STOP_WAIT"),
+    Check("no-stop-confirmation", STOP, "STOP_CONFIRMATION"),
 )
 
 

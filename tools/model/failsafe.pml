@@ -11,16 +11,22 @@
  * There are three incarnations. 0 and 1 start in the successor set, and 2 may join. With -DCLONE, 2
  * has the member id of 1, as after a reboot or on a cloned host.
  *
- * -DJOINS, -DRESTARTS, -DREMOVALS, -DTOGGLES and -DRESTORES allow that many of each event.
+ * -DJOINS, -DRESTARTS, -DREMOVALS, -DTOGGLES, -DRESTORES and -DSTOPS allow that many of each event.
+ * An incarnation has one certificate here, so a stop ends it for good.
  * -DWITHOUT_<RULE> removes one rule.
  */
 
 #define N 3
 #define NONE N
 #define LEASE 2
-#define LIMIT 3
 #define BIT(p) (1 << (p))
 
+#ifndef LIMIT
+#define LIMIT 3
+#endif
+#ifndef STOPS
+#define STOPS 0
+#endif
 #ifndef TERMS
 #define TERMS 3
 #endif
@@ -47,6 +53,7 @@ bool enforced = true;  /* the rules apply; outlasts the setting */
 byte owner = NONE, term;
 byte version = 1, confirmed = 1;
 byte since[N];         /* the version that added it to the successor set; 0: not in it */
+bool reported[N];      /* it is known to have stopped */
 bool attached;         /* the owner's process still has the session that owns the slot */
 bool armed;            /* the owner may extend its lease */
 byte former;           /* the newest earlier term that may still be in use; 0: none */
@@ -55,6 +62,7 @@ byte former_left;      /* until the failsafe limit of `former` has passed */
 
 /* ---- each process (coord/client/failsafe/tracker.py) ---- */
 
+bool gone[N];          /* it has stopped cleanly, or its witness saw it die */
 byte lowest[N];        /* it promises to no lower term */
 byte promised[N];      /* until its last promise ends */
 byte offered[N], held[N];
@@ -74,6 +82,7 @@ bool roles_wait, roles_enabled;
 byte report_from = NONE, report_version, report_fenced;
 
 byte restarts = RESTARTS, removals = REMOVALS, toggles = TOGGLES, restores = RESTORES, joins = JOINS;
+byte stops = STOPS;
 byte i;
 
 #define SUCCESSORS ((since[0] > 0) | (since[1] > 0) << 1 | (since[2] > 0) << 2)
@@ -88,6 +97,25 @@ byte i;
 #define ELIGIBLE(p) (!enforced || CONFIRMED(p))
 #endif
 
+#ifdef WITHOUT_STOP_CONFIRMATION
+#define CUTS_SHORT(p) (reported[p] && since[p])
+#else
+#define CUTS_SHORT(p) (reported[p] && CONFIRMED(p))
+#endif
+
+#ifdef WITHOUT_STOP_WAIT
+#define AFTER_STOP 0
+#else
+#define AFTER_STOP LEASE
+#endif
+
+/* Without the rule, the report is a guess, as from another boot id. */
+#ifdef WITHOUT_STOP_PROOF
+#define HAS_PROOF(p) stops
+#else
+#define HAS_PROOF(p) gone[p]
+#endif
+
 #ifdef CLONE
 #define ID_IS_FREE(p) (p == 0 || owner != 3 - p)
 #else
@@ -99,6 +127,8 @@ byte i;
 /* If no primary can be extending its lease, every successor is confirmed. */
 inline settle() {
     if
+    :: former && (CUTS_SHORT(0) || CUTS_SHORT(1) || CUTS_SHORT(2)) ->
+        former_left = MIN(former_left, AFTER_STOP)
     :: enforced && !armed && !former ->
         confirmed = version;
         if
@@ -118,13 +148,17 @@ inline expire() {
 
 inline register(p) {
     version++;
-    since[p] = version;
+    since[p] = version; reported[p] = false;
 #ifdef CLONE
     if
     :: p > 0 && since[3 - p] ->
 #ifdef WITHOUT_INCARNATIONS
         since[p] = since[3 - p];
 #endif
+        if
+        :: reported[3 - p] -> since[p] = since[3 - p]; promised[p] = AFTER_STOP
+        :: else
+        fi;
         since[3 - p] = 0
     :: else
     fi;
@@ -231,7 +265,7 @@ inline take_up(p) {
 
 /* Safety holds without the comparison of terms, so `lowest` need not survive a restart. Without it,
  * a successor would go on promising, and never take over. */
-#define WILL_PROMISE(q, t) (!held[q] && t >= lowest[q])
+#define WILL_PROMISE(q, t) (!gone[q] && !held[q] && t >= lowest[q])
 
 /* A request is answered at any time during its round. A later answer would not count. */
 #define ANSWER(p, q) \
@@ -239,7 +273,7 @@ inline take_up(p) {
         promised[q] = LEASE; answered[p] = answered[p] | BIT(q) }
 
 /* Only the owner's session is modelled. The others may have one at any time. */
-#define HAS_SESSION(p) (owner != p || attached)
+#define HAS_SESSION(p) (!gone[p] && (owner != p || attached))
 #define SOME_PEER(p) ((peers[0] | peers[1] | peers[2] | roles_peers) & BIT(p))
 #define LATEST_TERM (owner == NONE -> term + 1 : term)
 
@@ -262,7 +296,7 @@ inline take_up(p) {
         removals--; since[p] = 0; version++; settle() } \
     /* Grants. */ \
     :: d_step { owner == NONE && term < TERMS && ELIGIBLE(p) -> \
-        stop(p); owner = p; attached = true; term++; lease = LEASE; armed = enforced } \
+        stop(p); owner = p; attached = !gone[p]; term++; lease = LEASE; armed = enforced } \
     :: d_step { owner == p && attached && roles_to == NONE && lowest[p] <= term \
             && (lowest[p] < term || held[p] || offered[p]) -> \
         roles_to = p; roles_term = term; roles_peers = SUCCESSORS; roles_version = version; \
@@ -288,6 +322,11 @@ inline take_up(p) {
     :: d_step { report_from == NONE && since[p] && HAS_SESSION(p) \
             && (ADOPTED(p) > confirmed || former && FENCED(p) > former) -> \
         report_from = p; report_version = ADOPTED(p); report_fenced = FENCED(p) } \
+    /* It stops for good without reaching a node. The proof arrives at any later time. */ \
+    :: d_step { stops && !gone[p] -> \
+        stops--; stop(p); gone[p] = true; attached = attached && owner != p; \
+        lowest[p] = 0; promised[p] = 0 } \
+    :: d_step { HAS_PROOF(p) && since[p] && !reported[p] -> reported[p] = true; settle() } \
     /* The process loses its memory. Under the agent, its program runs until the deadline. */ \
     :: d_step { restarts -> \
         restarts--; give_up(p); attached = attached && owner != p; \

@@ -385,7 +385,7 @@ def _read_hooks(table: Table) -> Hooks:
 def _read_failsafe_addresses(table: Table) -> dict[str, Any]:
     """Returns keyword arguments for `Identity`, without the invalid ones."""
     table.misplaced(
-        "failsafe", "it is a setting of the group: coordctl group set GROUP --failsafe 1h"
+        "failsafe", "it is a setting of the group: coordctl group set GROUP --failsafe 5m"
     )
     found = {}
     for key in ("failsafe_address", "failsafe_listen"):

@@ -35,7 +35,13 @@ async def send_exit_report(exit_report: dict[str, Any]) -> None:
     nodes = NodeDirectory(exit_report["endpoints"], enabled="cluster_state" not in exit_report)
     if state := exit_report.get("state") or exit_report.get("cluster_state"):
         known_nodes.restore(Path(state), nodes)
-    reporter = Reporter(exit_report["endpoints"], tls=tls, token=token, discover=nodes)
+    reporter = Reporter(
+        exit_report["endpoints"],
+        tls=tls,
+        token=token,
+        discover=nodes,
+        state=Path(state) if state else None,
+    )
     reporter.report(MonitoredMember(**exit_report["ward"]))
     await reporter.wait()
     await reporter.close()

@@ -2,10 +2,12 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
 import grpc.aio
 
+from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import Tls, Token
@@ -19,7 +21,10 @@ log = logging.getLogger("coord.agent.reports")
 RPC_TIMEOUT_S = 2.0
 RETRY_S = 0.2
 TIMEOUT_S = 120.0
-"""Twice the longest lease. By then the session has expired anyway."""
+"""Twice the longest lease. By then the session has expired anyway, and only a group in failsafe
+mode has a use for the report."""
+LATE_RETRY_S = 2.0
+"""Replaces RETRY_S after TIMEOUT_S."""
 REPEAT_S = 1.0
 """The delay before a report is repeated. The member may have been opening a session when it died,
 and the second report ends that one."""
@@ -35,7 +40,10 @@ class Reporter:
         tls: Tls | None,
         token: Token,
         discover: bool | NodeDirectory = True,
+        state: Path | None = None,
     ) -> None:
+        """`state` is the agent's directory, which keeps the reports that are not accepted."""
+        self._state = state
         # The same options as the members use, so that gRPC shares the connection.
         self._nodes = NodeChannels(
             endpoints,
@@ -55,17 +63,23 @@ class Reporter:
             self._nodes.metadata(endpoint)  # Fails now if the token cannot be read.
         self._nodes.follow_nodes(ask_now=True)
 
+    async def resume(self) -> None:
+        """Sends the reports that earlier processes have kept."""
+        if self._state is not None:
+            for member in await asyncio.to_thread(pending.read, self._state):
+                self.report(member)
+
     def report(self, member: MonitoredMember) -> None:
-        """Sends the report in the background, retrying until a node accepts it or TIMEOUT_S
-        passes."""
+        """Sends the report in the background, retrying until a node accepts it. One that cannot be
+        kept on disk is given up after TIMEOUT_S."""
         task = asyncio.create_task(self._deliver(member))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def wait(self) -> None:
-        """Returns when all reports have been accepted or have timed out."""
+        """Returns when all reports have been accepted, or after TIMEOUT_S."""
         if self._tasks:
-            await asyncio.wait(self._tasks)
+            await asyncio.wait(self._tasks, timeout=TIMEOUT_S)
 
     async def close(self) -> None:
         for task in self._tasks:
@@ -73,17 +87,25 @@ class Reporter:
         await self._nodes.close()
 
     async def _deliver(self, member: MonitoredMember) -> None:
+        state, sending = self._state, asyncio.create_task(self._send_until_accepted(member))
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                ended = await self._send_until_accepted(member)
+            async with asyncio.timeout(TIMEOUT_S) as timeout:
+                await asyncio.wait({sending}, timeout=RETRY_S)
+                if state and not sending.done() and await _in_thread(pending.keep, state, member):
+                    timeout.reschedule(None)
+                ended = await sending
                 log.info(
                     "%s/%s has exited; its session %s",
                     *(member.group, member.member, "was closed" if ended else "had already ended"),
                 )
                 await asyncio.sleep(REPEAT_S)
                 await self._send_until_accepted(member)
+            if state:
+                await _in_thread(pending.discard, state, member)
         except TimeoutError:
             log.error("no node accepted the exit report for %s/%s", member.group, member.member)
+        finally:
+            sending.cancel()
 
     async def _send_until_accepted(self, member: MonitoredMember) -> bool:
         """Sends to all nodes at once; the first response counts, and the request is idempotent.
@@ -92,11 +114,16 @@ class Reporter:
             group=member.group, member=member.member, secret=bytes.fromhex(member.secret)
         )
         calls: dict[str, asyncio.Task[bool | None]] = {}
+        loop = asyncio.get_running_loop()
+        late_s = loop.time() + TIMEOUT_S
         try:
             while True:
+                pause_s = RETRY_S if loop.time() < late_s else LATE_RETRY_S
                 for endpoint in self._nodes.endpoints:  # A hung node delays no other's retry.
                     if endpoint not in calls:
-                        calls[endpoint] = asyncio.create_task(self._send(endpoint, request))
+                        calls[endpoint] = asyncio.create_task(
+                            self._send(endpoint, request, pause_s)
+                        )
                 await asyncio.wait(calls.values(), return_when=asyncio.FIRST_COMPLETED)
                 for endpoint in [endpoint for endpoint, call in calls.items() if call.done()]:
                     if (ended := calls.pop(endpoint).result()) is not None:
@@ -105,7 +132,9 @@ class Reporter:
             for call in calls.values():
                 call.cancel()
 
-    async def _send(self, endpoint: str, request: member_pb2.WitnessRequest) -> bool | None:
+    async def _send(
+        self, endpoint: str, request: member_pb2.WitnessRequest, pause_s: float
+    ) -> bool | None:
         """Returns None, after a pause, if the call failed."""
         nodes = self._nodes
         channel = nodes.channel(endpoint)
@@ -124,5 +153,14 @@ class Reporter:
         else:
             return bool(response.ended)
         log.debug("%s did not accept an exit report: %s", endpoint, error)
-        await asyncio.sleep(RETRY_S)
+        await asyncio.sleep(pause_s)
+        return None
+
+
+async def _in_thread(
+    call: Callable[[Path, MonitoredMember], object], state: Path, member: MonitoredMember
+) -> object:
+    try:
+        return await asyncio.to_thread(call, state, member)
+    except RuntimeError:  # No thread could be started. The report is sent all the same.
         return None

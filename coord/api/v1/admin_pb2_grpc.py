@@ -56,6 +56,11 @@ class AdminServiceStub(object):
                 request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupRequest.SerializeToString,
                 response_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupResponse.FromString,
                 _registered_method=True)
+        self.EndWait = channel.unary_unary(
+                '/coord.api.v1.AdminService/EndWait',
+                request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.EndWaitRequest.SerializeToString,
+                response_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.EndWaitResponse.FromString,
+                _registered_method=True)
         self.GetGroup = channel.unary_unary(
                 '/coord.api.v1.AdminService/GetGroup',
                 request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.GetGroupRequest.SerializeToString,
@@ -202,6 +207,15 @@ class AdminServiceServicer(object):
 
     def DeleteGroup(self, request, context):
         """Deletes a group after its owners have released their slots. Errors: NOT_FOUND.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EndWait(self, request, context):
+        """Ends the wait for primaries that may still be running, after a restore or in failsafe mode. The
+        caller asserts that they have stopped. Errors: NOT_FOUND; FAILED_PRECONDITION if there is no
+        such wait, or below feature level 7.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -397,6 +411,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DeleteGroup,
                     request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupRequest.FromString,
                     response_serializer=coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupResponse.SerializeToString,
+            ),
+            'EndWait': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndWait,
+                    request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.EndWaitRequest.FromString,
+                    response_serializer=coord_dot_api_dot_v1_dot_admin__pb2.EndWaitResponse.SerializeToString,
             ),
             'GetGroup': grpc.unary_unary_rpc_method_handler(
                     servicer.GetGroup,
@@ -624,6 +643,33 @@ class AdminService(object):
             '/coord.api.v1.AdminService/DeleteGroup',
             coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupRequest.SerializeToString,
             coord_dot_api_dot_v1_dot_admin__pb2.DeleteGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EndWait(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coord.api.v1.AdminService/EndWait',
+            coord_dot_api_dot_v1_dot_admin__pb2.EndWaitRequest.SerializeToString,
+            coord_dot_api_dot_v1_dot_admin__pb2.EndWaitResponse.FromString,
             options,
             channel_credentials,
             insecure,

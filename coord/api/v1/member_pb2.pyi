@@ -47,7 +47,7 @@ class SessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock")
+    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -71,6 +71,7 @@ class Open(_message.Message):
     WITNESS_FIELD_NUMBER: _ClassVar[int]
     DRILLABLE_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     request_id: str
@@ -87,7 +88,8 @@ class Open(_message.Message):
     witness: str
     drillable: bool
     host_clock: str
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ...) -> None: ...
+    stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Opened(_message.Message):
     __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm")

@@ -11,9 +11,11 @@ from typing import Any
 
 import click
 
+from coord.api.v1 import admin_pb2
 from coord.cli.backup_file import format_time, read_backup, write_backup
 from coord.cli.backup_sources import from_any_node, from_data_directory, from_majority
-from coord.cli.options import CommandGroup, Settings
+from coord.cli.commands.end_wait import send_end_wait
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
 from coord.cli.restore_plan import build_initial_state, check_new_id
@@ -275,6 +277,25 @@ def restore(
             f"failsafe mode. Once that has certainly stopped: "
             f"coordctl failover {name} --to MEMBER --now"
         )
+
+
+@backup.command("end-wait")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--reason", default="", help="Recorded in the audit log.")
+@mutating
+@click.pass_obj
+def end_wait(settings: Settings, yes: bool, reason: str, change: ChangeOptions) -> None:
+    """Stop waiting for the old cluster's primaries after a restore. Unsafe unless all are dead.
+
+    It ends the wait for their leases, and for the failsafe limits of all groups.
+
+    \b
+    Examples:
+      coordctl backup end-wait
+      coordctl backup end-wait --yes --reason "all members were stopped"
+    """
+    request = admin_pb2.EndWaitRequest(restore=True, reason=reason, **change.fields)
+    send_end_wait(settings, request, change, "every primary of the old cluster", yes=yes)
 
 
 def confirm_restore(state: State) -> None:

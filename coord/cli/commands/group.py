@@ -4,7 +4,9 @@ The options of `create` and `set`, and the settings that `show` prints, are deri
 `coord.core.spec.GROUP_SETTINGS`.
 """
 
+import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -13,6 +15,7 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
 from coord.cli.commands.completion import GROUP
+from coord.cli.commands.end_wait import confirm_stopped, send_end_wait
 from coord.cli.commands.member import format_members
 from coord.cli.commands.status import format_groups
 from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
@@ -33,7 +36,7 @@ from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import FAILSAFE_LEVEL
-from coord.errors import Conflict
+from coord.errors import Conflict, NotFound
 from coord.wire.conditions import assess_group, staleness_of
 
 
@@ -234,7 +237,7 @@ def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given:
     \b
     Examples:
       coordctl group set payments --failover manual
-      coordctl group set payments --failsafe 1h
+      coordctl group set payments --failsafe 5m
       coordctl group set payments --objective 5s --drill-every 30d --dry-run
     """
     if not apply_options(types_pb2.GroupSpec(), given):
@@ -257,20 +260,65 @@ def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given:
 
 @group.command()
 @click.argument("group", shell_complete=GROUP)
+@click.option(
+    "--now",
+    is_flag=True,
+    help="In failsafe mode, free the name without waiting for a primary that may be running. "
+    "Unsafe unless it is dead.",
+)
+@click.option("--yes", is_flag=True, help="Skip the prompt that --now shows on a terminal.")
 @mutating
 @click.pass_obj
-def delete(settings: Settings, group: str, change: ChangeOptions) -> None:
+def delete(settings: Settings, group: str, now: bool, yes: bool, change: ChangeOptions) -> None:
     """Delete a group. Its primary is demoted first, and members can no longer join.
 
     \b
     Examples:
       coordctl group delete payments --dry-run
       coordctl group delete payments
+      coordctl group delete payments --now
     """
+    cluster = connect(settings)
+    if now and sys.stdin.isatty() and not (yes or change.dry_run):
+        confirm_stopped(f"the primary of {group}")
     request = admin_pb2.DeleteGroupRequest(name=group, **change.fields)
+    end_wait = admin_pb2.EndWaitRequest(group=group, **change.fields)
+    try:
+        response = cluster.call(request, admin_pb2.DeleteGroupResponse)
+    except NotFound:
+        if not now:
+            raise
+        # After a restore, a name can have a wait and no group.
+        header = cluster.call(end_wait, admin_pb2.EndWaitResponse).header
+        response = admin_pb2.DeleteGroupResponse(header=header)
+    else:
+        if now and not change.dry_run:
+            with suppress(NotFound):  # It had no wait, and is gone.
+                cluster.call(end_wait, admin_pb2.EndWaitResponse)
     settings.show(
-        connect(settings).call(request, admin_pb2.DeleteGroupResponse),
+        response,
         lambda _: change.format_result(
             f"{group} will be deleted once its owners have released it."
         ),
     )
+
+
+@group.command("end-wait")
+@click.argument("group", shell_complete=GROUP)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--reason", default="", help="Recorded in the audit log.")
+@mutating
+@click.pass_obj
+def end_wait(settings: Settings, group: str, yes: bool, reason: str, change: ChangeOptions) -> None:
+    """Stop waiting for a former primary in failsafe mode. Unsafe unless it is dead.
+
+    coord then chooses the next primary by the group's usual rules, so a database loses no commits.
+    To choose it yourself, use `coordctl failover --now`.
+
+    \b
+    Examples:
+      coordctl group end-wait payments
+      coordctl group end-wait payments --yes --reason "all hosts lost power"
+    """
+    request = admin_pb2.EndWaitRequest(group=group, reason=reason, **change.fields)
+    send_end_wait(settings, request, change, f"the former primary of {group}", yes=yes)

@@ -81,7 +81,9 @@ class FailsafeDriver:
         if self._links is not None and listening and self._now() >= self.partition_until_ms:
             self._spawn(self._ask(self._links, action))
 
-    def log_changes(self) -> None:
+    def follow_lease(self) -> None:
+        """Call it after the tracker's actions. A primary that has stopped while it reaches no node
+        takes a new certificate, so that the proof of its stop outlasts a power loss."""
         now = self._now()
         active = self._tracker.in_failsafe(now)
         if active and not self._was_active:
@@ -89,8 +91,28 @@ class FailsafeDriver:
         elif self._was_active and not active and self._tracker.is_primary(0, now):
             self._log("heartbeats are acknowledged again; failsafe mode has ended")
         self._was_active = active
+        if self._tracker.failsafe.has_stopped_offline and self._registration.has_file:
+            self._retire_certificate()
+            self.follow_roles()
+
+    def _retire_certificate(self) -> None:
+        """Stops using the certificate for good, and then records that in the state file."""
+        tracker, listener = self._tracker, self._tracker.failsafe.listener
+        if listener is None or tracker.authority.terms or tracker.stopping:
+            return
+        self._stop_listening()
+        if isinstance(tracker, HandoffTracker):
+            tracker.drop_endpoint()
+        self._registration.stopped(listener.certificate)
 
     async def close(self) -> None:
+        tracker = self._tracker
+        if tracker.failsafe.listener and tracker.session and not self._registration.has_file:
+            self._log(
+                "no node has confirmed this stop, and there is no state_file to record it in; "
+                "after a reboot, the group may wait for its failsafe limit"
+            )
+        self._retire_certificate()
         self._links = None
         if self._promise_timer is not None:
             self._promise_timer.cancel()

@@ -1,11 +1,12 @@
 """The member's rules for failsafe mode. `LeaseTracker` calls them; they do no I/O.
 
 1. When half of the lease has passed without an acknowledgement, the primary reads its clock and
-   then asks every other successor for a promise. It repeats that in rounds.
+   then asks every other successor for a promise. It repeats that in rounds. It starts sooner if its
+   work would otherwise have to stop within a quarter of the lease.
 2. When all of them have answered one round, its deadline becomes that round's start plus
    lease * (1 - drift), but never more than the limit after its last acknowledged heartbeat. A
    deadline that has passed is never extended. Nor is that of a process that does not hold its
-   registered incarnation, because whichever process holds it may report this one as stopped.
+   registered incarnation and certificate, because another process may report them as stopped.
 3. A member promises only if it does not work as primary and knows no later term. The promise lasts
    lease * (1 + drift), on the clock that errs on the slow side.
 4. A member takes up no grant before its promises have ended, whatever the coordinator says: one
@@ -29,6 +30,8 @@ from coord.ports import MemberMs, NodeMs
 
 ROUNDS_PER_LEASE = 10
 """While acknowledgements are late, or a link is not yet known to work."""
+JITTER_DIVISOR = 20
+"""A link passes its test only with this part of the lease to spare."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +118,8 @@ class _Round:
     at_ms: MemberMs
     promises: bool
     """False for a test of the links."""
+    in_time_ms: MemberMs
+    """In an outage, a later answer to the first round would not keep the work running."""
     answered: set[Peer] = field(default_factory=set)
 
 
@@ -132,6 +137,10 @@ class FailsafeTracker:
         self._extended_version = 0
         """The version of the set whose promises gave `extended_ms`; 0 if that is not known."""
         self.wake_at: MemberMs | None = None
+        self.stop_margins: list[Callable[[], int]] = []
+        """Each returns how long before the deadline some of the member's work is stopped, in ms."""
+        self.has_stopped_offline = False
+        """The coordinator counts the member as the owner, but its work and its lease have ended."""
         self._view_session: bytes | None = None
         self._is_owner = False
         self._listening_since_ms: NodeMs | None = None
@@ -143,6 +152,7 @@ class FailsafeTracker:
         self._round_at_ms: MemberMs | None = None
         self._asked_since_ms: dict[Peer, MemberMs] = {}
         self._answered_at_ms: dict[Peer, MemberMs] = {}
+        self._in_time_at_ms: dict[Peer, MemberMs] = {}
         self._report: SendFailsafeReport | None = None
         self._report_at_ms = MemberMs(0)
 
@@ -152,7 +162,7 @@ class FailsafeTracker:
         if view is None or self.view is None or view.peers != self.view.peers:
             self._round_at_ms = None
             peers = view.peers if view else ()
-            for times in (self._asked_since_ms, self._answered_at_ms):
+            for times in (self._asked_since_ms, self._answered_at_ms, self._in_time_at_ms):
                 for peer in times.keys() - peers:
                     del times[peer]
         self.view, self._view_session, self._is_owner = view, session, is_owner
@@ -164,7 +174,7 @@ class FailsafeTracker:
     def listening(self, listener: Listener | None) -> None:
         """From now on, no other process makes promises for this incarnation. None: it has stopped
         listening."""
-        self.listener = listener
+        self.listener, self.has_stopped_offline = listener, False
         self._listening_since_ms = None if listener is None else self.node_ms()
         self._round_at_ms = None  # Requests could not be sent until now.
 
@@ -174,11 +184,14 @@ class FailsafeTracker:
         self._rounds.clear()
         self._asked_since_ms.clear()
         self._answered_at_ms.clear()
+        self._in_time_at_ms.clear()
 
     def answered(self, now: MemberMs, number: int, peer: Peer) -> None:
         if self.view and peer in self.view.peers and (round_ := self._rounds.get(number)):
             round_.answered.add(peer)
             self._answered_at_ms[peer] = now
+            if now <= round_.in_time_ms:
+                self._in_time_at_ms[peer] = now
 
     def promise(self, peer: Peer, term: int, duration_ms: int, *, working: bool) -> str:
         """Rule 3. Makes the promise, or returns why not."""
@@ -239,7 +252,12 @@ class FailsafeTracker:
 
     def _holds_incarnation(self, view: FailsafeView) -> bool:
         own, registered = self.listener, view.registered
-        return bool(own and registered and own.incarnation == registered.incarnation)
+        if own is None or registered is None:
+            return False
+        return (own.incarnation, own.certificate) == (
+            registered.incarnation,
+            registered.certificate,
+        )
 
     def why_not_extended(self, lease: LeaseFacts) -> str:
         """Why failsafe mode did not prevent an expiry. Empty if the mode is off."""
@@ -266,9 +284,12 @@ class FailsafeTracker:
     def due(self, now: MemberMs, lease: LeaseFacts) -> list[FailsafeAction]:
         """Call it after each event, once an expired term has been given up (rule 2). It may raise
         `extended_ms`."""
-        view, self.wake_at = self.view, None
+        view, self.wake_at, self.has_stopped_offline = self.view, None, False
         if view is None or not self.is_current(lease.session):
             return []
+        if self._is_owner and lease.term is None and not lease.stopping:
+            offline = lease.deadline_ms is not None and now >= lease.deadline_ms
+            self.has_stopped_offline = offline and self._holds_incarnation(view)
         actions: list[FailsafeAction] = []
         if lease.term is not None and self._holds_incarnation(view) and view.limit_ms:
             actions += self._ask(now, view, lease, lease.term)
@@ -280,8 +301,10 @@ class FailsafeTracker:
         self, now: MemberMs, view: FailsafeView, lease: LeaseFacts, term: int
     ) -> list[AskPromise]:
         """Rule 1. While acknowledgements arrive in time, the rounds only test the links."""
-        late_ms = lease.late_at_ms
-        assert late_ms is not None
+        assert lease.deadline_ms is not None
+        margin_ms = max((margin() for margin in self.stop_margins), default=0)
+        lead_ms = max(lease.lease_ms // 2, margin_ms + lease.lease_ms // 4)
+        late_ms = lease.deadline_ms - lead_ms
         late = now >= late_ms
         urgent = late or self._test_links(now, view, lease) is None
         interval_ms = max(1, lease.lease_ms // ROUNDS_PER_LEASE) if urgent else lease.heartbeat_ms
@@ -300,7 +323,8 @@ class FailsafeTracker:
         }
         self._round += 1
         self._round_at_ms = now
-        self._rounds[self._round] = _Round(now, promises=late)
+        in_time_ms = now + lead_ms - margin_ms - lease.lease_ms // JITTER_DIVISOR
+        self._rounds[self._round] = _Round(now, promises=late, in_time_ms=in_time_ms)
         self._wake(now + interval_ms)
         for peer in view.peers:
             self._asked_since_ms.setdefault(peer, now)
@@ -329,13 +353,14 @@ class FailsafeTracker:
     def _test_links(
         self, now: MemberMs, view: FailsafeView, lease: LeaseFacts
     ) -> tuple[str, ...] | None:
-        """The peers that have not answered for a lease. None while some peer is too new to tell."""
+        """The peers that have not answered in time for a lease. None while some peer is too new to
+        tell."""
         unreachable = []
         for peer in view.peers:
-            since_ms = self._answered_at_ms.get(peer, self._asked_since_ms.get(peer, now))
+            since_ms = self._in_time_at_ms.get(peer, self._asked_since_ms.get(peer, now))
             if now - since_ms >= lease.lease_ms:
                 unreachable.append(peer.member)
-            elif peer not in self._answered_at_ms:
+            elif peer not in self._in_time_at_ms:
                 return None
         return tuple(unreachable)
 

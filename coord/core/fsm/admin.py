@@ -28,6 +28,7 @@ from coord.core.state import (
     CONFIGURE_LEVEL,
     DRILL,
     DRILLS_KEPT,
+    STOP_PROOF_LEVEL,
     Group,
     GroupSpec,
     Outcome,
@@ -108,6 +109,14 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
         return rejected("InvalidArgument", f"group '{name}': {'; '.join(problems)}")
     group = state.groups.get(name)
     if command.generation == 0:
+        is_waiting = group and group.deleting and group.failsafe and group.failsafe.former_term
+        if is_waiting and state.feature_level >= STOP_PROOF_LEVEL:
+            return rejected(
+                "AlreadyExists",
+                f"group '{name}' is still being deleted, because its former primary may be running "
+                f"in failsafe mode; if that has certainly stopped: coordctl group delete {name} "
+                f"--now",
+            )
         if group is not None:
             status = "is still being deleted" if group.deleting else "exists already"
             return rejected(
@@ -139,9 +148,11 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
 def why_not_creatable(state: State, name: GroupName, spec: GroupSpec) -> str:
     """Why no group of this name can have this valid spec yet. Empty if it can."""
     if name in state.awaited and spec.slots > 1:
+        remedy = f"; if it has certainly stopped: coordctl group end-wait {name}"
         return (
             f"a primary of group '{name}' from before the restore may still be running in failsafe "
             f"mode; until its limit has passed, the group can be created only with one slot"
+            f"{remedy if state.feature_level >= STOP_PROOF_LEVEL else ''}"
         )
     return ""
 

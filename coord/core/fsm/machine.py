@@ -31,6 +31,7 @@ from coord.core.commands import (
     DropAppointment,
     EndFailsafeWait,
     EndQuiet,
+    EndWait,
     Found,
     KeepAppointment,
     Note,
@@ -43,6 +44,7 @@ from coord.core.commands import (
     RemoveMember,
     Renew,
     ReportFailsafe,
+    ReportStopped,
     SetDrain,
     SetHeirs,
     SetNodes,
@@ -53,7 +55,7 @@ from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Re
 from coord.core.fsm import admin, configure, failsafe, restore, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
-from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
+from coord.core.state import REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State, Transition
 
 
 def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
@@ -167,6 +169,8 @@ def _refuse(txn: Transaction, command: Refuse) -> Outcome:
 def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
     if command.cluster_uid and not txn.state.settings.cluster_uid:
         txn.state.settings = replace(txn.state.settings, cluster_uid=command.cluster_uid)
+    if txn.state.feature_level < STOP_PROOF_LEVEL <= command.level:
+        failsafe.upgrade_successors(txn.state)
     if command.level > txn.state.feature_level:
         txn.state.feature_level = command.level
         txn.events.append(NodesChanged(txn.state.roster))
@@ -194,5 +198,7 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     RaiseLevel: _raise_level,
     ReportFailsafe: failsafe.report,
     EndFailsafeWait: failsafe.end_wait,
+    ReportStopped: failsafe.report_stopped,
+    EndWait: failsafe.end_wait_by_operator,
     Configure: configure.configure,
 }

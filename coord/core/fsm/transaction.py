@@ -227,6 +227,9 @@ class Transaction:
         slot = self.slots(session.group)[0]
         if slot.owner == session.handle and cause in (Cause.EXPIRED, Cause.RESTORED):
             record = failsafe.owner_expired(record, session, slot.term)
+        entry = failsafe.find(record, session.member)
+        if cause == Cause.WITNESSED and entry and "" != entry.witness == session.witness:
+            record = failsafe.stopped(record, entry)
         if self.state.members[session.group][session.member].removing:
             record = failsafe.removed(record, session.member, self.index)
         elif cause == Cause.CLOSED:

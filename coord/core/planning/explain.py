@@ -16,6 +16,7 @@ from coord.core.planning.assignment import (
     why_blocked_by_restore,
 )
 from coord.core.planning.failsafe_status import (
+    END_RESTORE_WAIT,
     Readiness,
     assess_failsafe,
     format_wait,
@@ -66,6 +67,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     if group.pause:
         why = f": {group.pause.reason}" if group.pause.reason else ", with no reason given."
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
+    if view.state.quiet_ms:
+        summary.append(f"The wait after the restore can be ended: {END_RESTORE_WAIT}")
     summary += _describe_failsafe(view, group)
     lost = _find_lost_sessions(view, group, what_if)
     affected = [SlotIndex(index) for index, slot in enumerate(group.slots) if slot.owner in lost]

@@ -8,6 +8,11 @@ from coord.core.ids import MemberId
 from coord.core.planning.view import View
 from coord.core.state import Failsafe, Group, Session, State, Successor
 
+END_RESTORE_WAIT = (
+    "if all primaries of the old cluster have certainly stopped, run: coordctl backup end-wait"
+)
+AWAITED_LISTED = 8
+
 
 class Readiness(StrEnum):
     """The values of `FailsafeStatus.state` in the API."""
@@ -114,7 +119,7 @@ def _known_to_former(record: Failsafe) -> list[Successor]:
 
 def _wait_left_ms(group: Group, record: Failsafe, leader: View | None) -> int:
     seen = leader.former_since_ms.get(group.name) if leader else None
-    if leader is None or seen is None or seen[0] != record.former_term:
+    if leader is None or seen is None or seen[0] != (record.former_term, record.former_wait_ms):
         return record.former_wait_ms
     return max(0, seen[1] + record.former_wait_ms - leader.leases.now_ms)
 
@@ -125,17 +130,43 @@ def _describe_wait(state: State, group: Group, record: Failsafe, left_ms: int) -
         f"waiting up to {format_wait(left_ms)} more for a former primary: {who} may still be "
         f"running in failsafe mode"
     )
+    if_stopped = f"if {record.former_member or 'that primary'} has certainly stopped"
     if group.deleting:
-        return f"{text}, so the group keeps its name"
+        return (
+            f"{text}; {if_stopped}, run: coordctl group delete {group.name} --now; until then the "
+            f"group keeps its name"
+        )
     if known := [entry.member for entry in _known_to_former(record)]:
-        text += f"; the wait ends if {' or '.join(known)} returns on its host without a reboot"
+        text += (
+            f"; the wait ends if {' or '.join(known)} returns on its host without a reboot, or "
+            f"with the state file of a clean stop"
+        )
     registered = [entry.member for entry in record.successors if entry.session in state.sessions]
     target = registered[0] if len(registered) == 1 else MemberId("MEMBER")
-    first = "run" if registered else "start a member, then run"
-    return (
-        f"{text}; if {record.former_member or 'that primary'} has certainly stopped, {first}: "
-        f"coordctl failover {group.name} --to {target} --now"
-    )
+    text += f"; {if_stopped}, run: coordctl group end-wait {group.name}"
+    if state.quiet_ms:  # A failover would be refused.
+        return text
+    first = "run: " if registered else "start a member, then run: "
+    failover = f"coordctl failover {group.name} --to {target} --now"
+    return f"{text}; or, to choose the next primary, {first}{failover}"
+
+
+def list_restore_waits(state: State) -> list[str]:
+    """The waits after a restore that belong to no existing group."""
+    waits = []
+    if state.quiet_ms:
+        waits.append(
+            f"restored from a backup: nothing is granted for {format_wait(state.quiet_ms)} from "
+            f"the current leader's election; {END_RESTORE_WAIT}"
+        )
+    for name, group in sorted(state.awaited.items())[:AWAITED_LISTED]:
+        wait = format_wait(group.failsafe.former_wait_ms if group.failsafe else 0)
+        waits.append(
+            f"{name}: if this group is created, it waits for a primary from before the restore, "
+            f"which may be running in failsafe mode for {wait} from the current leader's election; "
+            f"if that has certainly stopped, run: coordctl group end-wait {name}"
+        )
+    return waits
 
 
 def format_wait(ms: int) -> str:

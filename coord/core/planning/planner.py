@@ -143,8 +143,9 @@ class Planner:
         """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
         self._quiet_until_ms: MonoMs | None = None
-        self.former_since_ms: dict[GroupName, tuple[Term, MonoMs]] = {}
-        """Each group's former term in failsafe mode, and when this leader first saw it."""
+        self.former_since_ms: dict[GroupName, tuple[tuple[Term, int], MonoMs]] = {}
+        """Each group's former term in failsafe mode with the length of its wait, and when this
+        leader first saw them."""
 
     # ---- input ----
 
@@ -433,14 +434,18 @@ class Planner:
                 # `_fill_vacant` starts the hold: now, or after the quiet period of a restore.
                 self.vacant_ms.pop((group.name, SlotIndex(0)), None)
             return []
-        term, since_ms = self.former_since_ms.get(group.name, (Term(0), now_ms))
-        if term != record.former_term:
-            term, since_ms = self.former_since_ms[group.name] = (record.former_term, now_ms)
+        # A wait that is shortened starts again: it counts from the proof.
+        wait = (record.former_term, record.former_wait_ms)
+        seen, since_ms = self.former_since_ms.get(group.name, (None, now_ms))
+        if seen != wait:
+            _, since_ms = self.former_since_ms[group.name] = (wait, now_ms)
         if now_ms < since_ms + record.former_wait_ms:
             self._wake_at(MonoMs(since_ms + record.former_wait_ms), group.name)
             return []
         message = f"{group.name}: the failsafe limit of its former primary has passed"
-        return [Decision(EndFailsafeWait(group=group.name, term=term), message)]
+        if record.former_wait_ms == record.former_promise_ms:
+            message = f"{group.name}: the last promise to its former primary has ended"
+        return [Decision(EndFailsafeWait(group=group.name, term=record.former_term), message)]
 
     def _fill_vacant(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms

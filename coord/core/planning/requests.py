@@ -10,6 +10,7 @@ from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoni
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, MemberId, SlotIndex
 from coord.core.planning.assignment import choose, failover_command, must_hold, rank_for
+from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
@@ -55,7 +56,7 @@ def _check_quiet_period(view: View, name: GroupName) -> None:
         raise Conflict(
             f"the cluster was restored from a backup, and grants nothing until the old cluster's "
             f"leases have expired (at most {view.state.quiet_ms} ms); wait for it with: "
-            f"coordctl watch {name}",
+            f"coordctl watch {name}; or, {END_RESTORE_WAIT}",
             group=name,
         )
 

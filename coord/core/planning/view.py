@@ -30,7 +30,9 @@ class View:
     absent."""
     vacant_ms: Mapping[tuple[GroupName, SlotIndex], MonoMs] = field(default_factory=dict)
     """Since when this leader has seen each vacant slot without an owner."""
-    former_since_ms: Mapping[GroupName, tuple[Term, MonoMs]] = field(default_factory=dict)
+    former_since_ms: Mapping[GroupName, tuple[tuple[Term, int], MonoMs]] = field(
+        default_factory=dict
+    )
     """Each group's former term in failsafe mode, and when this leader first saw it."""
     wall_ms: WallMs = WallMs(0)
     """The cluster's time."""

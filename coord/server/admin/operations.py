@@ -12,6 +12,7 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.commands import (
     DeleteGroup,
+    EndWait,
     Note,
     PutGroup,
     RemoveMember,
@@ -127,6 +128,17 @@ class Operations:
         )
         await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.DeleteGroupResponse(header=self._headers.now())
+
+    async def EndWait(
+        self, request: admin_pb2.EndWaitRequest, call: Call
+    ) -> admin_pb2.EndWaitResponse:
+        check_text("reason", request.reason)
+        if bool(request.group) == request.restore:
+            raise InvalidArgument("set either group or restore", field="group")
+        common = self._submitter.common_fields("end-wait", request, call)
+        command = EndWait(group=GroupName(request.group), reason=request.reason, **common)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
+        return admin_pb2.EndWaitResponse(header=self._headers.now())
 
     async def Pause(self, request: admin_pb2.PauseRequest, call: Call) -> admin_pb2.PauseResponse:
         check_text("reason", request.reason)

@@ -13,6 +13,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.ids import NO_SESSION, GroupName, Handle
 from coord.core.invariants import check
 from coord.core.planning.explain import explain, explain_member
+from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
@@ -84,6 +85,7 @@ class Queries:
         if call.staleness is None:
             warnings += timing.broken if timing else []
             warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
+            warnings += list_restore_waits(coordinator.state)
             warnings += config_warnings(coordinator)
         else:
             warnings.insert(0, call.staleness.message)

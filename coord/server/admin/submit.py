@@ -6,10 +6,10 @@ machine would refuse.
 
 from typing import Any, Protocol
 
-from coord.core.commands import Command, Configure, PutGroup
+from coord.core.commands import Command, Configure, EndWait, PutGroup
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex
-from coord.core.state import FAILSAFE_LEVEL, State
+from coord.core.state import FAILSAFE_LEVEL, STOP_PROOF_LEVEL, State
 from coord.errors import Conflict, error_from_name
 from coord.node.port import Coordinator
 from coord.ports import RandomSource
@@ -42,7 +42,9 @@ class CommandSubmitter:
     async def submit(self, command: Command, call: Call, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
         if _uses_failsafe(command):
-            await self._require_failsafe_level()
+            await self._require_level(FAILSAFE_LEVEL, "failsafe mode")
+        if isinstance(command, EndWait):
+            await self._require_level(STOP_PROOF_LEVEL, "ending a wait")
         state = self._coordinator.state
         if not dry_run:
             await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
@@ -55,13 +57,13 @@ class CommandSubmitter:
             raise error_from_name(outcome.error, outcome.message)
         return simulated
 
-    async def _require_failsafe_level(self) -> None:
-        """An older node would apply the command without the setting, and its state would differ."""
-        if self._coordinator.state.feature_level < FAILSAFE_LEVEL:
+    async def _require_level(self, level: int, what: str) -> None:
+        """An older node would not apply the same command, and its state would differ."""
+        if self._coordinator.state.feature_level < level:
             await self._coordinator.read_barrier()  # This node may lag.
-        if self._coordinator.state.feature_level < FAILSAFE_LEVEL:
+        if self._coordinator.state.feature_level < level:
             raise Conflict(
-                f"failsafe mode needs every node to have run with feature level {FAILSAFE_LEVEL}: "
+                f"{what} needs every node to have run with feature level {level}: "
                 f"upgrade and start all nodes, then try again"
             )
 

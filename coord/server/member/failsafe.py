@@ -1,10 +1,12 @@
 """Converts the messages of failsafe mode between the API and the replicated state."""
 
+from collections.abc import Container
+
 from coord.api.v1 import failsafe_pb2
 from coord.core import failsafe
-from coord.core.commands import ReportFailsafe
-from coord.core.ids import NO_SESSION, LogIndex, MemberId, Term
-from coord.core.state import Group, Session, State, Successor
+from coord.core.commands import ReportFailsafe, ReportStopped
+from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, Term
+from coord.core.state import STOP_PROOF_LEVEL, Group, Session, State, Successor
 from coord.errors import InvalidArgument
 from coord.wire.api import duration_to_proto
 
@@ -64,4 +66,28 @@ def report_from_proto(
         lowest_term=Term(report.lowest_term),
         tested=LogIndex(report.tested),
         unreachable=tuple(MemberId(member) for member in report.unreachable),
+    )
+
+
+def stop_report(
+    state: State,
+    group: GroupName,
+    member: MemberId,
+    request_id: str,
+    *,
+    certificates: Container[str] = (),
+    witness: str = "",
+) -> ReportStopped | None:
+    """None unless the stopped `certificates`, or the exit that `witness` saw, are news about the
+    successor."""
+    record = state.groups[group].failsafe if group in state.groups else None
+    entry = failsafe.find(record, member) if record else None
+    if entry is None or entry.stopped or state.feature_level < STOP_PROOF_LEVEL:
+        return None
+    if not (
+        "" != witness == entry.witness or failsafe.fingerprint(entry.certificate) in certificates
+    ):
+        return None
+    return ReportStopped(
+        request_id=request_id, group=group, member=member, certificate=entry.certificate
     )

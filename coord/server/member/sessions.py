@@ -2,6 +2,7 @@
 
 import hashlib
 import hmac
+from collections.abc import Container
 from dataclasses import replace
 from typing import Final
 
@@ -29,7 +30,7 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.ports import RandomSource
-from coord.server.member.failsafe import report_from_proto
+from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
@@ -73,6 +74,15 @@ class SessionCommands:
             at_ms=self._now_ms(),
         )
         await self._check_open(command, timeout_ms)
+        if certificates := request.stopped_certificates:
+            # First, because the new session's registration replaces what this is about. It also
+            # counts if the group is deleted, so that no session opens.
+            await self._coordinator.read_barrier(timeout_ms=timeout_ms)
+            live = self._coordinator.state.session_of(opening.group, opening.member)
+            if live is None or required_identity() in ("", live.identity):
+                await self._report_stopped(
+                    opening.group, opening.member, timeout_ms, certificates=certificates
+                )
         outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         state = self._coordinator.state
         if outcome.handle != NO_SESSION:
@@ -93,6 +103,22 @@ class SessionCommands:
                 f"'{opening.group}' under this request id has ended; open with a new request id"
             )
         return session
+
+    async def _report_stopped(
+        self,
+        group: GroupName,
+        member: MemberId,
+        timeout_ms: int,
+        *,
+        certificates: Container[str] = (),
+        witness: str = "",
+    ) -> None:
+        state, request_id = self._coordinator.state, f"member/{self._rng.token(12).hex()}"
+        command = stop_report(
+            state, group, member, request_id, certificates=certificates, witness=witness
+        )
+        if command is not None:
+            await self._coordinator.submit(command, timeout_ms=timeout_ms)
 
     async def _check_open(self, command: Open, timeout_ms: int) -> None:
         """Raises PermissionDenied for another identity's resume token; TooMuch."""
@@ -165,6 +191,8 @@ class SessionCommands:
             await self._coordinator.read_barrier()  # This node may lag.
             session = self._coordinator.state.session_of(group, member)
         if session is None or session.witness != witness:
+            # In failsafe mode, a process is waited for after its session has expired.
+            await self._report_stopped(group, member, RELEASE_TIMEOUT_MS, witness=witness)
             return False
         # A witness reports to several nodes at once. The shared request id deduplicates them.
         ending = Ending(handle=session.handle, cause=Cause.WITNESSED)

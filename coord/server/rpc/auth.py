@@ -62,6 +62,7 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.AdminService/CreateGroup": Permission.OPERATE,
     "/coord.api.v1.AdminService/UpdateGroup": Permission.OPERATE,
     "/coord.api.v1.AdminService/DeleteGroup": Permission.OPERATE,
+    "/coord.api.v1.AdminService/EndWait": Permission.OPERATE,
     "/coord.api.v1.AdminService/Drain": Permission.OPERATE,
     "/coord.api.v1.AdminService/Undrain": Permission.OPERATE,
     "/coord.api.v1.AdminService/RemoveMember": Permission.OPERATE,

@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import member_pb2
-from coord.core.failsafe import SUCCESSORS_MAX
+from coord.core.failsafe import STOPPED_KEPT, SUCCESSORS_MAX
 from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
@@ -28,6 +28,7 @@ _NANOS_PER_S: Final = 1_000_000_000
 
 _ENTRIES_MAX: Final = {
     "Open.labels": LABELS_MAX,
+    "Open.stopped_certificates": STOPPED_KEPT,
     "Beat.taken": SLOTS_MAX,
     "Released.slot_terms": SLOTS_MAX,
     "HeirsRequest.heirs": HEIRS_MAX,

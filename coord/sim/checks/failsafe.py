@@ -9,6 +9,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from coord.core import failsafe
 from coord.core.events import Ended, Event, GroupChanged, Opened, Renewed, SlotsChanged
 from coord.core.ids import TERM_COUNTER_BITS, GroupName
 from coord.core.state import Cause, Group, State
@@ -100,6 +101,7 @@ class FailsafeChecker:
                 case _:
                     pass
         if changed or self._quiet != bool(state.quiet_ms):
+            self._pass_on_promises(state)
             self._groups, self._quiet = dict(state.groups), bool(state.quiet_ms)
             self._watched.update(name for name, group in state.groups.items() if group.failsafe)
             for group in state.groups.values():
@@ -110,6 +112,19 @@ class FailsafeChecker:
                     known.limit_ms = max(known.limit_ms, limit_ms)
             for member in self._members:
                 self._check(member)
+
+    def _pass_on_promises(self, state: State) -> None:
+        """A process that replaces a stopped successor waits for the promises made so far."""
+        for name in self._watched:
+            before, after = self._groups.get(name), state.groups.get(name)
+            if not (before and before.failsafe and after and after.failsafe):
+                continue
+            for old in before.failsafe.successors:
+                if old.stopped and (new := failsafe.find(after.failsafe, old.member)):
+                    promised = self._promised_us
+                    promised[new.incarnation] = max(
+                        promised.get(one.incarnation, 0) for one in (old, new)
+                    )
 
     def promise_made(self, member: SimMember, incarnation: str, duration_ms: int) -> None:
         until_us = member.clock.true_us_after_node_ms(duration_ms)

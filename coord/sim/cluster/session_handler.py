@@ -14,7 +14,7 @@ from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, error_from_name
 from coord.node.port import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
-from coord.server.member.failsafe import report_from_proto
+from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.member.sessions import is_same_process
@@ -98,7 +98,16 @@ class SessionHandler(MemberStream):
                 )
                 self._send(Response(open_failed=failed))
 
-        self._node.submit(request_id, Open(request_id=request_id, opening=opening), answer)
+        def submit(_: object = None) -> None:
+            self._node.submit(request_id, Open(request_id=request_id, opening=opening), answer)
+
+        state, stopped = self._node.replica.state, request.stopped_certificates
+        report_id = f"stopped/{opening.id.hex()}"
+        report = stop_report(state, opening.group, opening.member, report_id, certificates=stopped)
+        if report is None:
+            submit()
+        else:
+            self._node.submit(report_id, report, submit)
 
     def _attach(self, opening: Opening, outcome: Outcome) -> CoordError | None:
         if outcome.error:

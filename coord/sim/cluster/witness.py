@@ -9,9 +9,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from coord.agent.witness.monitor import Witness
-from coord.core.commands import Ending, Transfer
+from coord.core.commands import Ending, ReportStopped, Transfer
 from coord.core.ids import GroupName, MemberId
 from coord.core.state import Cause
+from coord.server.member.failsafe import stop_report
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import SECOND, World
 from coord.sim.env.network import Network
@@ -50,13 +51,27 @@ class SimReporter:
     def ended(self, process: str) -> None:
         """Sends the report to all nodes, and again a second later for those that missed it."""
         self._send(process)
-        self._world.after(SECOND, lambda: self._send(process))
+        self._world.after(SECOND, lambda: self._send_while_needed(process, force=True))
+
+    def _send_while_needed(self, process: str, *, force: bool = False) -> None:
+        """The real reporter repeats it until a node accepts it. Only failsafe mode needs that."""
+        if force or any(self._stop_report(node, process) for node in self._nodes if node.running):
+            self._send(process)
+            self._world.after(SECOND, lambda: self._send_while_needed(process))
+
+    def _stop_report(self, node: SimNode, process: str) -> ReportStopped | None:
+        request_id = f"witness/{process}/{self._world.now_us}"
+        state = node.replica.state
+        return stop_report(state, self._group, self._member, request_id, witness=process)
 
     def _send(self, process: str) -> None:
         def arrive(node: SimNode) -> None:
             session = node.replica.state.session_of(self._group, self._member)
             if session is None or session.witness != process:
-                return  # The member has no session, or it belongs to another process.
+                # The member has no session, or it belongs to another process.
+                if report := self._stop_report(node, process):
+                    node.submit(report.request_id, report, lambda _: None)
+                return
             request_id = f"witness/{session.handle}"
             ending = Ending(handle=session.handle, cause=Cause.WITNESSED)
             command = Transfer(request_id=request_id, endings=(ending,))

@@ -243,6 +243,37 @@ def member_reboots(sim: FaultContext, group: Target) -> str:
 
 
 @_on_group
+def hosts_shut_down(sim: FaultContext, group: Target) -> str:
+    """The members lose the nodes. Some then stop cleanly or are killed, in any order, and return
+    after a reboot while the others are still cut off."""
+    if not _is_undisturbed(sim, group):
+        return ""
+    stopping = [one for one in group.members if sim.rng.happens(0.5)] or group.members
+
+    def shut_down(member: SimMember, repair: Callable[[], None]) -> None:
+        if sim.rng.happens(0.8):
+            member.leave()
+        elif member.witnessed and not member.under_agent:
+            member.end_processes()
+        group.later(0.2, 0.8, partial(boot, member, repair))
+
+    def boot(member: SimMember, repair: Callable[[], None]) -> None:
+        sim.trace(f"the host of {member.key} reboots and reaches the nodes again")
+        member.crash()
+        member.kernel.reboot()
+        repair()
+        member.start()
+
+    for member in group.members:
+        repair = _cut_from_nodes(sim, member)
+        if member in stopping:
+            group.later(0.1, 2, partial(shut_down, member, repair))
+        else:
+            group.later(3, 5, repair)
+    return f"{_names(group.members)} cannot reach the nodes, and {_names(stopping)} will shut down"
+
+
+@_on_group
 def agent_is_reloaded(sim: FaultContext, group: Target) -> str:
     member = sim.rng.one_of(group.members)
     if not isinstance(member, SimAgent) or member.frozen or member.tracker.session is None:
@@ -484,6 +515,7 @@ FAILSAFE_FAULTS: dict[Fault, float] = {
     member_stalls: 20,
     member_restarts: 0.7,
     member_reboots: 0.3,
+    hosts_shut_down: 1,
     agent_is_reloaded: 3,
     member_is_downgraded: 0.2,
     port_cannot_be_opened: 0.2,

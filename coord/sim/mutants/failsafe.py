@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from coord.client import registration
 from coord.client.failsafe import tracker
 from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
@@ -278,6 +279,38 @@ def no_grace_after_outage(patches: Patches) -> None:
     patches.replace(LeaseClock, "grace_until_ms", lambda *_: 0)
 
 
+# ---- proof of a stop ----
+
+
+def state_file_is_proof(patches: Patches) -> None:
+    """As if finding the file on another boot showed that its process has ended."""
+
+    def follow_lease(original: Original, self: FailsafeDriver) -> None:
+        original(self)
+        listener, known = self._tracker.failsafe.listener, self._registration._open_request
+        if (
+            listener
+            and failsafe.fingerprint(listener.certificate) not in known.stopped_certificates
+        ):
+            self._registration.stopped(listener.certificate)
+
+    patches.wrap(FailsafeDriver, "follow_lease", follow_lease)
+
+
+def old_stop_is_proof(patches: Patches) -> None:
+    patches.replace(failsafe, "fingerprint", lambda _: "00")
+    patches.replace(registration, "fingerprint", lambda _: "00")
+
+
+def stop_ends_wait_at_once(patches: Patches) -> None:
+    def settle(original: Original, record: Failsafe, *args: Any) -> Any:
+        settled = original(record, *args)
+        is_shorter = settled and settled.former_wait_ms < record.former_wait_ms
+        return original(failsafe.former_stopped(settled), *args) if is_shorter else settled
+
+    patches.wrap(failsafe, "settle", settle)
+
+
 CUT_OFF = ("members_lose_the_nodes",)
 SLOW = (*CUT_OFF, "slow_path_between_members")
 JOINS = (*CUT_OFF, "member_joins", "member_joins", "member_joins")
@@ -439,6 +472,24 @@ FAILSAFE_MUTANTS = (
         safeguard="a deleted group keeps its name while a former primary may be running",
         change=deleted_name_reused,
         faults=(*CUT_OFF, *("operator_recreates_a_failsafe_group",) * 5),
+    ),
+    _mutant(
+        name="state-file-is-proof",
+        safeguard="a state file proves a stop only if it was written after that stop",
+        change=state_file_is_proof,
+        faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
+    ),
+    _mutant(
+        name="old-stop-is-proof",
+        safeguard="the proof of a stop says nothing about the member's later processes",
+        change=old_stop_is_proof,
+        faults=(*CUT_OFF, "hosts_shut_down", "member_is_cloned", "member_is_cloned"),
+    ),
+    _mutant(
+        name="stop-ends-wait-at-once",
+        safeguard="a former primary may outlast a stopped successor by one promise",
+        change=stop_ends_wait_at_once,
+        faults=("hosts_shut_down",),
     ),
     _mutant(
         name="no-grace-after-outage",

@@ -322,7 +322,7 @@ class Group(_message.Message):
     def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ...) -> None: ...
 
 class Successor(_message.Message):
-    __slots__ = ("member", "session", "incarnation", "address", "certificate", "promise_ms", "since")
+    __slots__ = ("member", "session", "incarnation", "address", "certificate", "promise_ms", "since", "key_since", "witness", "stopped")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -330,6 +330,9 @@ class Successor(_message.Message):
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     PROMISE_MS_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    KEY_SINCE_FIELD_NUMBER: _ClassVar[int]
+    WITNESS_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
     member: str
     session: int
     incarnation: str
@@ -337,7 +340,10 @@ class Successor(_message.Message):
     certificate: bytes
     promise_ms: int
     since: int
-    def __init__(self, member: _Optional[str] = ..., session: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., promise_ms: _Optional[int] = ..., since: _Optional[int] = ...) -> None: ...
+    key_since: int
+    witness: str
+    stopped: bool
+    def __init__(self, member: _Optional[str] = ..., session: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., promise_ms: _Optional[int] = ..., since: _Optional[int] = ..., key_since: _Optional[int] = ..., witness: _Optional[str] = ..., stopped: bool = ...) -> None: ...
 
 class Failsafe(_message.Message):
     __slots__ = ("version", "confirmed", "successors", "limit_ms", "armed", "former_term", "former_member", "former_wait_ms", "former_promise_ms", "tested", "unreachable")

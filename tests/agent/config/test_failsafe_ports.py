@@ -53,6 +53,6 @@ def test_an_unusable_port_is_refused(tmp_path, members, error):
 
 @pytest.mark.parametrize("value", ['"1h"', "true"])
 def test_the_groups_setting_is_refused_with_the_command_that_sets_it(tmp_path, value):
-    with pytest.raises(ConfigError, match="coordctl group set GROUP --failsafe 1h") as refusal:
+    with pytest.raises(ConfigError, match="coordctl group set GROUP --failsafe 5m") as refusal:
         load_members(tmp_path, f"failsafe = {value}")
     assert len(refusal.value.findings) == 1

@@ -167,6 +167,7 @@ async def test_a_deleted_group_says_how_long_it_keeps_its_name(failsafe):
         [warning] = (await ask.group()).warnings
         assert "1 h 1 min more" in warning
         assert warning.endswith("keeps its name")
+        assert "coordctl group delete g --now" in warning
 
 
 async def test_without_a_majority_the_primary_may_be_continuing(failsafe):

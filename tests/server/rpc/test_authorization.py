@@ -49,6 +49,7 @@ ALLOWED = {
             "CreateGroup",
             "UpdateGroup",
             "DeleteGroup",
+            "EndWait",
             "Drain",
             "Undrain",
             "RemoveMember",
@@ -102,7 +103,8 @@ async def test_only_the_expected_callers_are_served(serving, call):
             status, _ = await send(env, call, request_for(call), caller)
             changed = effects(env.node) != before
             if caller in ALLOWED[call]:
-                assert status == ("NOT_FOUND" if call == "RemoveNode" else "OK"), caller
+                refusals = {"RemoveNode": "NOT_FOUND", "EndWait": "FAILED_PRECONDITION"}
+                assert status == refusals.get(call, "OK"), caller
                 assert changed or call not in UNANSWERED, caller
             else:
                 refused = status == (DENIED if caller else "UNAUTHENTICATED")

@@ -1,0 +1,37 @@
+"""What the commands share that end a wait for primaries which may still be running."""
+
+import click
+
+from coord.api.v1 import admin_pb2
+from coord.cli.options import ChangeOptions, Settings
+from coord.cli.output.prompts import confirm_or_exit
+from coord.cli.output.render import BAD, colorize, wrap
+from coord.cli.rpc.endpoints import connect
+
+
+def confirm_stopped(who: str) -> None:
+    """Prompt on stderr and exit unless the operator confirms."""
+    warning = f"You assert that {who} is DEAD. If one is alive, two primaries may overlap."
+    click.echo(colorize(wrap(warning, err=True), BAD, bold=True), err=True)
+    confirm_or_exit("End the wait?")
+
+
+def send_end_wait(
+    settings: Settings,
+    request: admin_pb2.EndWaitRequest,
+    change: ChangeOptions,
+    who: str,
+    *,
+    yes: bool,
+) -> None:
+    cluster = connect(settings)
+    if not (yes or change.dry_run):
+        dry_run = admin_pb2.EndWaitRequest(
+            group=request.group, restore=request.restore, dry_run=True
+        )
+        cluster.call(dry_run, admin_pb2.EndWaitResponse)
+        confirm_stopped(who)
+    settings.show(
+        cluster.call(request, admin_pb2.EndWaitResponse),
+        lambda _: change.format_result(f"The wait for {who} has ended."),
+    )
