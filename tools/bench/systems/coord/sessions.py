@@ -1,8 +1,8 @@
 """Members of coord that only send heartbeats, one or several on each connection.
 
 As in the SDK, a lease runs from when its heartbeat was sent, a broken stream is resumed on the next
-node, and a second node is asked when the first is silent for half an interval, or for a whole one if
-it has said that it is waiting. Unlike the SDK, it tries no third path.
+node, and a second node is asked when the first is silent for half an interval, or for a whole one
+if it has said that it is waiting. Unlike the SDK, it tries no third path.
 
 For the arguments, see `generators.sessions.run_members`.
 """
