@@ -6,6 +6,7 @@ and the end of a lease as its real client has them.
 """
 
 import asyncio
+import gc
 import json
 import os
 import sys
@@ -18,6 +19,11 @@ SAMPLES_MAX = 2000
 """Ack latencies per output line, whose length the reader limits. Larger sets are sampled."""
 FIRST_ACK_S = 5.0
 """The least time that a new member waits for its first ack, as in etcd's client."""
+CATCH_UP_S = 0.02
+"""Connections that are later than this are not made up for in a burst."""
+JOINING_MAX = 16
+"""Connections that may be without their first session. This process does the handshakes of all
+hosts. If they queued up in it, they would delay its own heartbeats, however idle the nodes are."""
 
 
 class Stats:
@@ -26,6 +32,7 @@ class Stats:
     def __init__(self, lease_s: float) -> None:
         self.lease_s = lease_s
         self.held = self.acks = self.reconnects = 0
+        self.joining = asyncio.Semaphore(JOINING_MAX)
         self.lost: Counter[str] = Counter()
         """By reason."""
         self.ack_ms: list[float] = []
@@ -81,6 +88,7 @@ class Connection:
         self.deadlines[number] = time.monotonic() + max(self.stats.lease_s, FIRST_ACK_S)
         self.stats.held += 1
         if len(self.joined) == 1:
+            self.stats.joining.release()
             self._tick(time.monotonic())
 
     def renewed(self, number: int, *, sent_s: float, lease_from_s: float) -> None:
@@ -138,16 +146,19 @@ async def run_members(connection: Callable[[Stats, Sequence[int]], Connection]) 
     Arguments: FIRST MEMBERS STREAMS JOINING_S LEASE_S. The nodes are in COORD_ENDPOINTS. With
     COORD_CA, connections use TLS.
     """
+    gc.disable()  # A collection would delay all members at once.
     first, members, streams = map(int, sys.argv[1:4])
     joining_s, lease_s = map(float, sys.argv[4:6])
     addresses = os.environ["COORD_ENDPOINTS"].split(",")
     stats, loop = Stats(lease_s), asyncio.get_running_loop()
     reporting = loop.create_task(stats.report())
-    started_s = loop.time()
+    due_s = loop.time()
     connections = []
     for number in range(streams):
         # Stagger the connections, so that heartbeats are spread evenly from the start.
-        await asyncio.sleep(started_s + joining_s * number / streams - loop.time())
+        await asyncio.sleep(due_s - loop.time())
+        await stats.joining.acquire()
+        due_s = max(due_s, loop.time() - CATCH_UP_S) + joining_s / streams
         connections.append(connection(stats, range(first + number, first + members, streams)))
         node = number % len(addresses)
         connections[-1].start(addresses[node:] + addresses[:node])

@@ -1,8 +1,8 @@
 """Members of coord that only send heartbeats, one or several on each connection.
 
 As in the SDK, a lease runs from when its heartbeat was sent, a broken stream is resumed on the next
-node, and a second node is asked when the first is silent for half an interval, or for a whole one
-if it has said that it is waiting. Unlike the SDK, it tries no third path.
+node, and a second node is asked when the first is silent for half an interval, or for up to a whole
+one if it has said that it is waiting or this process is late. It tries no third path.
 
 For the arguments, see `generators.sessions.run_members`.
 """
@@ -10,6 +10,7 @@ For the arguments, see `generators.sessions.run_members`.
 import asyncio
 import random
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
@@ -19,14 +20,18 @@ import uvloop
 
 from coord.api.v1 import member_pb2
 from coord.client.endpoints import BACKOFF_MS
+from coord.client.stream import READ_S
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
-from tools.bench.generators.sessions import Connection, Stats, run_members
+from tools.bench.generators.sessions import JOINING_MAX, Connection, Stats, run_members
 
 GROUP_SIZE = 100
 """Members per group. Larger groups are unusual."""
 SESSION = "/coord.api.v1.MemberService/Session"
 REOPEN_S = 1.0
 CREDENTIALS, METADATA = credentials_from_environment()
+CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
+HANDSHAKES: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(JOINING_MAX))
+"""By node. Reconnections are limited for the same reason as joins."""
 
 Unsent = asyncio.Queue[bytes]
 
@@ -50,6 +55,9 @@ class Stream(Connection):
     async def serve(self, address: str) -> None:
         unsent: Unsent = asyncio.Queue(5 * len(self.numbers))
         async with open_channel(address, CREDENTIALS) as channel:
+            async with HANDSHAKES[address]:
+                while (state := channel.get_state(try_to_connect=True)) in CONNECTING:
+                    await channel.wait_for_state_change(state)
             message: bytes
             call: grpc.aio.StreamStreamCall[bytes, bytes]
             call = channel.stream_stream(SESSION)(metadata=METADATA)
@@ -70,13 +78,18 @@ class Stream(Connection):
     def send_heartbeats(self) -> None:
         if self._streams:
             self._send_beats(self._streams[0])
-            self.loop.call_later(self.stats.lease_s / 6, self._hedge, time.monotonic())
+            now_s, wait_s = time.monotonic(), self.stats.lease_s / 6
+            self.loop.call_later(wait_s, self._hedge, now_s, now_s + wait_s)
 
-    def _hedge(self, sent_s: float, patient: bool = True) -> None:
+    def _hedge(self, sent_s: float, due_s: float) -> None:
         if self._answered_s >= sent_s:
             return
-        if patient and self._waiting_s >= sent_s:
-            self.loop.call_later(self.stats.lease_s / 6, self._hedge, sent_s, False)
+        now_s, latest_s = time.monotonic(), sent_s + self.stats.lease_s / 3
+        wait_s = latest_s - now_s
+        if self._waiting_s < sent_s:
+            wait_s = min(wait_s, now_s - due_s)
+        if wait_s > READ_S:
+            self.loop.call_later(wait_s, self._hedge, sent_s, now_s + wait_s)
         elif len(self._streams) > 1:
             self._send_beats(self._streams[1])
         elif not self._has_spare:
