@@ -249,7 +249,7 @@ class SystemDisk:
     def _fill_reserve(self) -> None:
         if self._reserve is not None and self._reserved_bytes < RESERVE_BYTES:
             with self._reserve_lock:
-                if self.free_bytes() < RESERVE_FREE_MIN:
+                if self.free_bytes() + self._reserved_bytes < RESERVE_FREE_MIN:
                     return
                 try:
                     os.posix_fallocate(self._reserve, 0, RESERVE_BYTES)

@@ -17,7 +17,7 @@ def disk_warnings(report: peer_pb2.NodeReport) -> dict[str, str]:
     """The warnings, each under a key that stays the same while its numbers change."""
     node, warnings = f"node {report.node}", {}
     if report.sync_running_ms >= STALLED_MS:
-        warnings["sync"] = (
+        warnings["stalled"] = (
             f"{node} has waited {report.sync_running_ms // 1000} s for a sync of its disk, and "
             "stores nothing until that ends; check the disk, or stop the node"
         )

@@ -13,7 +13,7 @@ FIRST_AFTER_S = 5.0
 """How long a node that has just started may take to find its majority."""
 REPEAT_S = 60.0
 """A problem of the disk is logged again at this interval."""
-URGENT = ("no space", "no inodes")
+URGENT = ("stalled", "no space", "no inodes")
 
 
 class HealthLog:
@@ -42,7 +42,7 @@ class HealthLog:
         warnings = disk_warnings(report)
         if self._logged_s and not warnings:
             log.info("the disk has no problem any more")
-        self._logged_s = {key: at_s for key, at_s in self._logged_s.items() if key in warnings}
+            self._logged_s.clear()
         for key, text in warnings.items():
             if key not in self._logged_s or now_s - self._logged_s[key] >= REPEAT_S:
                 self._logged_s[key] = now_s

@@ -146,7 +146,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
-          description: "A node without room for its journal stops. Free some space."
+          description: "Below 64 MiB the node avoids leading, and as the leader it refuses new groups and settings. Without room for its journal it stops. Free some space."
+
+      - alert: CoordDiskOutOfInodes
+        expr: coord_disk_free_inodes < 1000
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} inodes left on its disk"
+          description: "Without inodes the node cannot write a snapshot, and its journal keeps growing. Delete some files."
+
+      - alert: CoordDiskHung
+        expr: coord_fsync_running_seconds > 10
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk"
+          description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk, or replace the node."
+
+      - alert: CoordSnapshotFails
+        expr: coord_snapshot_failed == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write a snapshot"
+          description: "Its journal and its memory keep growing. For the cause, run: coordctl status"
 
       - alert: CoordCertificateExpiresSoon
         expr: coord_certificate_expiry_timestamp_seconds - time() < 21 * 86400

@@ -173,6 +173,37 @@ tests:
               summary: alone fails over repeatedly
               description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history alone"
 
+  - name: one disk hangs, and another has no inodes for a snapshot
+    interval: 30s
+    input_series:
+      - {series: 'coord_fsync_running_seconds{job="coord", instance="n1"}', values: "0 2 32 62"}
+      - {series: 'coord_disk_free_inodes{job="coord", instance="n2"}', values: "5000 0x10"}
+      - {series: 'coord_snapshot_failed{job="coord", instance="n2"}', values: "0 1x10"}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: CoordDiskHung}
+      - eval_time: 1m
+        alertname: CoordDiskHung
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord, instance: n1}
+            exp_annotations:
+              summary: n1 has waited 32s for its disk
+              description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk, or replace the node."
+      - {eval_time: 1m, alertname: CoordSnapshotFails}
+      - eval_time: 4m
+        alertname: CoordSnapshotFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, instance: n2}
+            exp_annotations:
+              summary: n2 cannot write a snapshot
+              description: "Its journal and its memory keep growing. For the cause, run: coordctl status"
+      - eval_time: 4m
+        alertname: CoordDiskOutOfInodes
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord, instance: n2}
+            exp_annotations:
+              summary: n2 has 0 inodes left on its disk
+              description: "Without inodes the node cannot write a snapshot, and its journal keeps growing. Delete some files."
+
   - name: all nodes disappear from service discovery
     interval: 5s
     input_series:

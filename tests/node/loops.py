@@ -71,7 +71,9 @@ class Node:
             links=self,
             rng=SystemRandomSource(),
             initial_roster=lambda: initial_roster(NAMES),
-            build_report=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
+            build_report=lambda: peer_pb2.NodeReport(
+                feature_level=FEATURE_LEVEL, free_bytes=1 << 40
+            ),
         )
 
     @property

@@ -200,7 +200,8 @@ def cluster_warnings(
         if duration_from_proto(node.worst_stall) > STALL_MS:
             warnings.append(
                 f"node {node.name} stalled recently, for up to "
-                f"{duration_from_proto(node.worst_stall)} ms; is its machine overloaded or paused?"
+                f"{duration_from_proto(node.worst_stall)} ms; is its machine overloaded or paused, "
+                "or its disk slow?"
             )
         if abs(offset_ms := duration_from_proto(node.clock_offset)) > TOLERANCE_MS:
             warnings.append(

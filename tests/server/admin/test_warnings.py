@@ -132,7 +132,8 @@ def test_node_problems_have_warnings() -> None:
         "no majority of nodes answers: no slot can be granted and leases expire",
         "node n2 is 5000 entries behind",
         "node n2 has 1 MiB of disk left",
-        "node n2 stalled recently, for up to 4000 ms; is its machine overloaded or paused?",
+        "node n2 stalled recently, for up to 4000 ms; is its machine overloaded or paused, "
+        "or its disk slow?",
         "2 nodes survive no more failures than 1 would; add or remove one",
     ]
 
