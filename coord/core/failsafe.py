@@ -40,6 +40,11 @@ def find(record: Failsafe, member: MemberId) -> Successor | None:
     return next((entry for entry in record.successors if entry.member == member), None)
 
 
+def provable(record: Failsafe) -> tuple[Successor, ...]:
+    """The entries for which proof of a stop is accepted."""
+    return record.successors + record.dropped
+
+
 def is_registered(record: Failsafe, session: Session) -> bool:
     """Whether this session has reported its incarnation."""
     return any(entry.session == session.handle for entry in record.successors)
@@ -120,7 +125,7 @@ def settle(record: Failsafe, spec: GroupSpec) -> Failsafe | None:
     primaries that know it. While no primary can be extending its lease, no change needs an
     acknowledgement."""
     if record.former_term and any(
-        entry.stopped and entry.key_since <= record.confirmed for entry in record.successors
+        entry.stopped and entry.key_since <= record.confirmed for entry in provable(record)
     ):
         return replace(record, former_wait_ms=min(record.former_wait_ms, record.former_promise_ms))
     if record.armed or record.former_term:
@@ -148,22 +153,33 @@ def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool
     others = [entry for entry in record.successors if entry.member != new.member]
     if len(others) >= SUCCESSORS_MAX:
         others.remove(next(entry for entry in others if entry.session not in state.sessions))
+    if old is not None and old.certificate != new.certificate:
+        record = _keep_for_proof(record, old)
     return replace(
         record, version=version, successors=(*others, new), armed=record.armed or is_owner
     )
 
 
+def _keep_for_proof(record: Failsafe, entry: Successor) -> Failsafe:
+    """Keeps at most one entry for each member of the confirmed set."""
+    if not record.former_term or entry.stopped or not 0 < entry.key_since <= record.confirmed:
+        return record
+    return replace(record, dropped=(*record.dropped, entry))
+
+
 def stopped(record: Failsafe, entry: Successor) -> Failsafe:
-    successors = (replace(one, stopped=True) if one is entry else one for one in record.successors)
-    return replace(record, successors=tuple(successors))
+    def mark(entries: tuple[Successor, ...]) -> tuple[Successor, ...]:
+        return tuple(replace(one, stopped=True) if one is entry else one for one in entries)
+
+    return replace(record, successors=mark(record.successors), dropped=mark(record.dropped))
 
 
 def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
     """Needs no acknowledgement: a primary that still asks this member only asks too many."""
-    others = tuple(entry for entry in record.successors if entry.member != member)
-    return (
-        record if others == record.successors else replace(record, version=index, successors=others)
-    )
+    if (entry := find(record, member)) is None:
+        return record
+    others = tuple(one for one in record.successors if one is not entry)
+    return replace(_keep_for_proof(record, entry), version=index, successors=others)
 
 
 def left(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
@@ -210,6 +226,7 @@ def owner_expired(record: Failsafe, owner: Session, term: Term) -> Failsafe:
         former_member=MemberId("") if record.former_term else owner.member,
         former_wait_ms=max(record.former_wait_ms, wait_ms),
         former_promise_ms=max(record.former_promise_ms, promise_ms),
+        dropped=(),  # This owner may not know them.
     )
 
 
@@ -224,4 +241,5 @@ def former_stopped(record: Failsafe) -> Failsafe:
         former_member=MemberId(""),
         former_wait_ms=0,
         former_promise_ms=0,
+        dropped=(),
     )

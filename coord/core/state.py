@@ -320,6 +320,9 @@ class Failsafe:
     """The version whose successors the owner has tested its links to."""
     unreachable: tuple[MemberId, ...] = ()
     """The successors that did not answer."""
+    dropped: tuple[Successor, ...] = field(default=(), repr=False)
+    """Replaced or removed since `former_term` was set, and known to every former primary. Proof of
+    their stop can still arrive. From feature level 7."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,11 +5,19 @@ from dataclasses import replace
 import pytest
 
 from coord.core import failsafe
-from coord.core.commands import DeleteGroup, EndWait, RaiseLevel, ReportFailsafe, ReportStopped
+from coord.core.commands import (
+    DeleteGroup,
+    EndWait,
+    RaiseLevel,
+    RemoveMember,
+    ReportFailsafe,
+    ReportStopped,
+)
 from coord.core.fsm.restore import restore_state
 from coord.core.planning.explain import explain
 from coord.core.planning.failsafe_status import assess_failsafe, list_restore_waits
 from coord.core.state import STOP_PROOF_LEVEL, Cause, GroupSpec
+from coord.server.member.failsafe import stop_report
 from coord.wire.states import decode_state, encode_state
 from tests.core.test_failsafe import EXPIRY_MS, acknowledge, change, end, record, register, report
 
@@ -113,6 +121,25 @@ def test_the_stop_of_a_process_that_the_primary_may_not_know_proves_nothing(
     restart(group, member, "next boot", b"newer")
     group.advance_ms(3 * PROMISE_MS, alive=[member])
     assert (group.primary(), record(group).former_wait_ms > LIMIT_MS) == ("", True)
+
+
+@pytest.mark.parametrize("how", ["replaced", "removed"])
+@pytest.mark.parametrize("later_owner", [False, True])
+def test_proof_that_arrives_after_its_entry_is_gone_holds_for_the_primaries_that_knew_it(
+    group, how, later_owner
+):
+    lose_all(group)
+    if how == "replaced":
+        restart(group, "a", "next boot", b"new")
+    else:
+        group.request(RemoveMember(request_id="remove", group=group.group, member="a"))
+    if later_owner:
+        register(group, "b")
+        assert group.primary() == "b"
+        lose_all(group)
+    if command := stop_report(group.state, group.group, "a", "", witness="witness of a"):
+        group.apply(command)
+    assert (record(group).former_wait_ms > LIMIT_MS) == later_owner
 
 
 def test_a_witnessed_death_still_counts_when_the_next_owner_expires(group):

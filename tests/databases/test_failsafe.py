@@ -3,12 +3,14 @@
 import asyncio
 import os
 import signal
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 
+from coord.cli.backup_file import read_backup
 from coord.client.witness import ask
 from coord.errors import Unavailable
 from tools.harness.databases import LOOPBACK, http_status, wait_for
@@ -183,3 +185,23 @@ def test_settings_are_restored_more_than_once_during_an_outage(make_cluster):
         a.sql("ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()")
         wait_for(lambda at=logged: "restoring the agent's setting" in a.log()[at:], timeout=20)
         wait_for(lambda: a.value(show) == names)
+
+
+@EVERY
+def test_servers_that_were_shut_down_after_the_nodes_need_no_operator(make_cluster):
+    cluster, hosts = start(make_cluster, 2, "on", lease="4s")
+    cluster.a.insert(3)
+    backup = cluster.a.home / "backup"
+    cluster.coordctl("backup", "save", str(backup))
+    [group] = read_backup(backup)[1].groups.values()
+    cluster.stop_coordinator()
+    for host in hosts:
+        host.stop()
+    with ExitStack() as taken:  # So the next processes get other incarnations, as after a reboot.
+        for entry in group.failsafe.successors:
+            holder = taken.enter_context(socket.socket(socket.AF_UNIX))
+            holder.bind(f"\0coord-failsafe-{entry.incarnation}")
+        cluster.start_coordinator()
+        for host in reversed(hosts):
+            host.start()
+        assert cluster.primary().count() == 3

@@ -71,9 +71,10 @@ def end_wait(txn: Transaction, command: EndFailsafeWait) -> Outcome:
 def report_stopped(txn: Transaction, command: ReportStopped) -> Outcome:
     group = txn.state.groups.get(command.group)
     if group is not None and (record := group.failsafe):
-        entry = failsafe.find(record, command.member)
-        if entry is not None and entry.certificate == command.certificate:
-            txn.put_failsafe(group.name, failsafe.stopped(record, entry))
+        for entry in failsafe.provable(record):
+            if (entry.member, entry.certificate) == (command.member, command.certificate):
+                record = failsafe.stopped(record, entry)
+        txn.put_failsafe(group.name, record)
     return Outcome()
 
 

@@ -81,13 +81,16 @@ def stop_report(
     """None unless the stopped `certificates`, or the exit that `witness` saw, are news about the
     successor."""
     record = state.groups[group].failsafe if group in state.groups else None
-    entry = failsafe.find(record, member) if record else None
-    if entry is None or entry.stopped or state.feature_level < STOP_PROOF_LEVEL:
+    if record is None or state.feature_level < STOP_PROOF_LEVEL:
         return None
-    if not (
-        "" != witness == entry.witness or failsafe.fingerprint(entry.certificate) in certificates
-    ):
-        return None
-    return ReportStopped(
-        request_id=request_id, group=group, member=member, certificate=entry.certificate
-    )
+    for entry in reversed(failsafe.provable(record)):  # Those that a former primary knows first.
+        if entry.member != member or entry.stopped:
+            continue
+        if (
+            "" != witness == entry.witness
+            or failsafe.fingerprint(entry.certificate) in certificates
+        ):
+            return ReportStopped(
+                request_id=request_id, group=group, member=member, certificate=entry.certificate
+            )
+    return None
