@@ -39,6 +39,8 @@ LIMIT_LEASES_MAX = 6
 LEASE_ELECTIONS = 5
 """The shortest lease that must outlast any trouble of a minority, in maximum election timeouts.
 With the default timeouts it is 2 s."""
+AGENT_LEASE_ELECTIONS = 7.5
+"""The same under an agent, which stops its program up to a quarter of the lease early: 3 s."""
 MINORITY_SHARE = 0.5
 """The fraction of runs with three nodes and such a lease that end with trouble in a minority. Those
 with five nodes all do."""

@@ -16,8 +16,10 @@ the vote would split and the next attempt would cost a whole timeout. So the nod
 log, or with equal logs the lower name, has priority: it briefly rejects the others, and they yield
 to it.
 
-A node with a worse disk than another voter's lets its election timer expire once more before it
-asks for pre-votes. So it wins only if the better node cannot.
+A node that has just lost its majority as leader, or has a worse disk than another voter's, lets its
+election timer expire once more before it asks for pre-votes. So it wins only if no other node can.
+A candidate that has to ask again may be unable to receive the replies, so granting it a second
+pre-vote for the same term does not restart the election timer.
 
 A node whose journal has lost acknowledged entries abstains: it neither campaigns nor grants
 pre-votes or votes. Otherwise it could help to elect a leader that lacks a committed entry.
@@ -113,6 +115,12 @@ class Elections:
         """Campaign with the next tick: the pre-vote succeeded, or the leader sent TimeoutNow."""
         self._is_transferee = False
         """The leader is transferring leadership to this node."""
+        self._invited_round, self._invited_until_s = -1, -inf
+        """The pre-vote round that the leader asked for, and by when it must have succeeded."""
+        self._yielded_term: dict[NodeName, int] = {}
+        """The term of the last pre-vote that each node got since the last leader contact."""
+        self._led_last = False
+        """No other node has led since this one."""
         self._deferred = False
         """Since the last contact with a leader, this node has given a better one its turn."""
 
@@ -122,9 +130,11 @@ class Elections:
         """A message from the leader arrived."""
         self._leader_contact_s = self._clock.engine_s()
         self._backoff.expect(leader, self._leader_contact_s)
-        self._leader_disconnected = self._deferred = False
+        self._leader_disconnected = self._deferred = self._led_last = False
         self._rejected.clear()
-        self._cancel_campaign()
+        self._yielded_term.clear()
+        if not self._is_invited():
+            self._cancel_campaign()
 
     def on_leader_disconnected(self) -> None:
         """Usually the leader's process has ended, and the other nodes see that too. If not, they
@@ -175,7 +185,7 @@ class Elections:
         """Starts a pre-vote when the election timer expires. The library would raise its term at
         that point, so it sees an expired timer only after a successful pre-vote."""
         if self.core.is_leader():
-            self._deferred = False
+            self._deferred, self._led_last = False, True
             return
         if not self.may_campaign:
             self.core.reset_election_timer()
@@ -189,7 +199,7 @@ class Elections:
             self.core.campaign()
 
     def _on_timeout(self) -> None:
-        if self._deferred or not self.has_better_candidate():
+        if self._deferred or not (self._led_last or self.has_better_candidate()):
             self.core.reset_election_timer()
             self._start_pre_vote()
         else:
@@ -206,6 +216,19 @@ class Elections:
     def on_timeout_now(self) -> None:
         """The leader is transferring leadership to this node: campaign without a pre-vote."""
         self._should_campaign = self._is_transferee = True
+
+    def on_invitation(self) -> None:
+        """The leader's links are slow; see `slow_links`."""
+        if self.may_campaign and not (self._should_campaign or self.has_better_candidate()):
+            self._invited_round = self._pre_vote.number + 1
+            self._invited_until_s = self._clock.engine_s() + self._election_min_s / 2
+            self._start_pre_vote()
+
+    def _is_invited(self) -> bool:
+        return (
+            self._pre_vote.number == self._invited_round
+            and self._clock.engine_s() < self._invited_until_s
+        )
 
     def _cancel_campaign(self) -> None:
         """Another node is the leader, or is about to be."""
@@ -230,7 +253,7 @@ class Elections:
             last_index=last_index,
             last_term=last_term,
             pre=pre,
-            transfer=self._is_transferee,
+            transfer=self._is_invited() if pre else self._is_transferee,
             sequence=self._pre_vote.number,
         )
         self._send(peer, vote_request=request, raft_term=self.core.term() + pre)
@@ -242,6 +265,9 @@ class Elections:
             self.core.step_down(raft_term)
             if not self._has_live_leader():
                 self._start_pre_vote()  # The requested term is outdated: ask for the next one.
+        elif reply.granted and reply.pre and reply.sequence == self._invited_round:
+            if self._is_invited() and self._pre_vote.record_grant(peer, reply.sequence):
+                self.on_timeout_now()
         elif reply.granted and reply.pre:
             self._should_campaign |= self._pre_vote.record_grant(peer, reply.sequence)
         elif reply.granted and raft_term == self.core.term():
@@ -273,7 +299,9 @@ class Elections:
         _, last_index, last_term = self._journal[-1]
         own, candidate = (last_term, last_index), (request.last_term, request.last_index)
         granted = raft_term > self.core.term() and candidate >= own and not self._abstains()
-        if granted and self._has_live_leader():
+        if request.transfer:
+            granted = granted and not self.core.is_leader()
+        elif granted and self._has_live_leader():
             granted = False
             if not self.core.is_leader():
                 self._rejected[peer] = (raft_term, request)
@@ -281,7 +309,9 @@ class Elections:
             granted = candidate > own or peer < self._name or not self._pre_vote_is_recent()
         if granted:
             self._cancel_campaign()
-            self.core.reset_election_timer()
+            if self._yielded_term.get(peer) != raft_term:
+                self._yielded_term[peer] = raft_term
+                self.core.reset_election_timer()
         reply = peer_pb2.VoteReply(pre=True, granted=granted, sequence=request.sequence)
         self._send(peer, vote_reply=reply)
 

@@ -26,6 +26,7 @@ from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import UNKNOWN, Membership
 from coord.engine.raft.progress import Progress
 from coord.engine.raft.sending import Sender
+from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.snapshot_transfer import EntryReceiver, OutgoingSnapshot, SnapshotReceiver
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
@@ -62,6 +63,7 @@ class Replicator:
         self._election_min_s = settings.election_min_ms / 1000
         self.progress: dict[NodeName, Progress] = {}
         self.backoff = Backoff(settings, clock)
+        self.slow_links = SlowLinks(settings, clock, self.backoff)
         self.elections = Elections(
             name, membership, journal, settings, clock, self._send, self._has_quorum, self.backoff
         )
@@ -108,6 +110,7 @@ class Replicator:
         else:
             self.ready.dropped += [number for number, _ in proposals]
         self._expect_replies()
+        self._invite_successor()
         self.elections.before_tick()
         self.core.tick()
         self.elections.after_tick()
@@ -126,6 +129,14 @@ class Replicator:
             for peer in self.membership.voters:
                 if peer not in recent and self.core.is_connected(peer):
                     self.backoff.expect(peer, self.progress[peer].last_contact_s)
+
+    def _invite_successor(self) -> None:
+        if self.core.is_leader() and not self._has_quorum(self.slow_links.timeout_s):
+            voters = list(filter(self.core.is_connected, self.membership.voters))
+            if len(voters) >= self.membership.quorum and (
+                peer := self.slow_links.choose_invitee(voters)
+            ):
+                self._send(peer, invitation=peer_pb2.Invitation())
 
     # ---- membership ----
 
@@ -204,6 +215,7 @@ class Replicator:
         """The link to the peer came up or went down. Messages in flight are lost."""
         self.core.set_connected(peer, connected)
         self.backoff.forget(peer)
+        self.slow_links.forget(peer)
         if peer == self.core.leader():
             if connected:
                 self.elections.on_leader_reconnected()
@@ -235,6 +247,8 @@ class Replicator:
                 self._on_snapshot_chunk(peer, message.raft_term, message.snapshot_chunk)
             case "timeout_now" if peer == self.core.leader() and message.raft_term == self._term():
                 self.elections.on_timeout_now()
+            case "invitation" if peer == self.core.leader() and message.raft_term == self._term():
+                self.elections.on_invitation()
 
     def _term(self) -> int:
         return self.core.term()
@@ -315,6 +329,7 @@ class Replicator:
             )
             self.core.rewind(peer, next_index)
         if sent is not None:
+            self.slow_links.record_reply(peer, sent, disk_ms / 1000)
             self.sender.on_reply(peer, progress, sent, reply)
         if self.core.next_index(peer) <= self.journal[-1][1]:
             self._replied[peer] = None
@@ -339,7 +354,8 @@ class Replicator:
                 return True, self._reply_to_heartbeat(peer, message)
             case "append_reply" if self._is_idle_reply(peer, message):
                 reply, progress = message.append_reply, self.progress[peer]
-                progress.record_reply(reply.sequence, self._clock.engine_s())
+                if sent := progress.record_reply(reply.sequence, self._clock.engine_s()):
+                    self.slow_links.record_reply(peer, sent)
                 self.core.set_last_response(peer, progress.last_contact_s)
                 self.core.handle_ack(peer, reply.next_index - 1)
                 return True, None

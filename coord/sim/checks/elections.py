@@ -8,9 +8,9 @@ checker counts the voters that replied to the leader in that same period. If the
 and their links were up throughout, no other node can have been elected, because any two majorities
 overlap.
 
-There are two exceptions: the leader transferred leadership, or it learned of a newer term that has
-no leader. A candidate that was partitioned before it could win returns with such a term, and so
-does a node that has lost entries.
+There are two exceptions: the leader handed over or offered to, or it learned of a newer term that
+has no leader. A candidate that was partitioned before it could win returns with such a term, and
+so does a node that has lost entries.
 """
 
 from collections.abc import Callable
@@ -69,6 +69,8 @@ def _had_quorum(node: SimNode, now_us: int, won_s: float) -> bool:
     steady_s = STEADY_TIMEOUTS * replicator._election_min_s
     if now_s < replicator._transfer_deadline_s + steady_s:
         return False
+    if replicator.slow_links.invited_s > won_s:
+        return False  # On a slow link, the invitation may take any time to arrive.
     since_us = now_us - steady_s * SECOND
     if node.thawed_us > since_us:
         return False  # The clock that times the replies may have been suspended.

@@ -8,8 +8,8 @@ nothing happens to members, their hosts or their clocks, and all nodes but a min
   same majority has been free of faults for the whole of the last lease, and every member has had a
   working path to each node of it.
 - A primary is *healthy* if it acts as primary in this phase and its lease is at least
-  `LEASE_ELECTIONS` election timeouts. Elections are random, so a shorter lease can run out during a
-  few split votes.
+  `LEASE_ELECTIONS` election timeouts, or `AGENT_LEASE_ELECTIONS` under an agent. Elections are
+  random, so a shorter lease can run out during a few split votes.
 
 Such a primary may give up a term only in a handover that the coordinator has asked for.
 """
@@ -22,7 +22,7 @@ from coord.sim.env.clock import MS, SECOND
 from coord.sim.faults.context import FaultContext
 from coord.sim.faults.membership import latest_membership
 from coord.sim.faults.minority import TROUBLES
-from coord.sim.options import LEASE_ELECTIONS
+from coord.sim.options import AGENT_LEASE_ELECTIONS, LEASE_ELECTIONS
 from coord.sim.recovery import recovery_timeout_ms
 
 POLLS_PER_LEASE = 20
@@ -102,11 +102,12 @@ class MinorityPhase:
     def step(self) -> None:
         """Runs for a fraction of a lease. A lost term never comes back, so polls miss none."""
         sim, step_us = self._sim, self.lease_us // POLLS_PER_LEASE
-        shortest_ms = LEASE_ELECTIONS * sim.options.engine.election_max_ms
+        election_ms = sim.options.engine.election_max_ms
         self._terms = {
             member: member.primary_terms()
             for member in sim.members
-            if member.tracker.lease_ms >= shortest_ms
+            if member.tracker.lease_ms / election_ms
+            >= (AGENT_LEASE_ELECTIONS if member.under_agent else LEASE_ELECTIONS)
         }
         sim.world.run_until(sim.world.now_us + step_us, sim.checker.violations)
         for member, terms in self._terms.items():

@@ -62,7 +62,7 @@ class Refusal(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., removed: bool = ...) -> None: ...
 
 class Raft(_message.Message):
-    __slots__ = ("raft_term", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "snapshot_chunk", "since", "disk_grade", "sync_ms")
+    __slots__ = ("raft_term", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "snapshot_chunk", "invitation", "since", "disk_grade", "sync_ms")
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     APPEND_REPLY_FIELD_NUMBER: _ClassVar[int]
@@ -70,6 +70,7 @@ class Raft(_message.Message):
     VOTE_REPLY_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_NOW_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_CHUNK_FIELD_NUMBER: _ClassVar[int]
+    INVITATION_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     DISK_GRADE_FIELD_NUMBER: _ClassVar[int]
     SYNC_MS_FIELD_NUMBER: _ClassVar[int]
@@ -80,10 +81,11 @@ class Raft(_message.Message):
     vote_reply: VoteReply
     timeout_now: TimeoutNow
     snapshot_chunk: SnapshotChunk
+    invitation: Invitation
     since: int
     disk_grade: int
     sync_ms: int
-    def __init__(self, raft_term: _Optional[int] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., since: _Optional[int] = ..., disk_grade: _Optional[int] = ..., sync_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, raft_term: _Optional[int] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., invitation: _Optional[_Union[Invitation, _Mapping]] = ..., since: _Optional[int] = ..., disk_grade: _Optional[int] = ..., sync_ms: _Optional[int] = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "raft_term", "command")
@@ -170,6 +172,10 @@ class VoteReply(_message.Message):
     def __init__(self, granted: bool = ..., pre: bool = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Invitation(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

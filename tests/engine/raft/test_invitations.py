@@ -1,0 +1,90 @@
+"""Leadership leaves a node whose links are slow, unless all links are."""
+
+import pytest
+
+from coord.store.v1.peer_pb2 import Append, Invitation, VoteReply, VoteRequest
+from tests.engine.cluster import Cluster
+from tests.engine.single_engine import SingleEngine
+
+SEEDS = range(5)
+
+
+def settled(seed, size=3):
+    cluster = Cluster(size, seed=seed)
+    leader = cluster.wait_for_leader()
+    cluster.run(0.5)
+    return cluster, leader
+
+
+def slow_down(cluster, pairs, delay_s):
+    """In steps that cause no timeout."""
+    for step in range(1, 11):
+        for pair in pairs:
+            cluster.links[pair].delay_s = delay_s * step / 10
+        cluster.run(0.1)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("ends", [(0,), (1,), (0, 1)], ids=["outbound", "inbound", "both"])
+def test_a_leader_whose_links_slow_down_is_replaced_by_one_election(seed, size, ends):
+    cluster, slow = settled(seed, size)
+    term = cluster.status(slow).raft_term
+    slow_down(cluster, [pair for pair in cluster.links if slow in [pair[n] for n in ends]], 0.4)
+    cluster.run(5)
+    assert cluster.leader() not in (None, slow)
+    assert cluster.status(cluster.leader()).raft_term == term + 1
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("size", [3, 5])
+def test_the_leader_stays_if_all_links_slow_down(seed, size):
+    cluster, leader = settled(seed, size)
+    term = cluster.status(leader).raft_term
+    slow_down(cluster, cluster.links, 0.4)
+    cluster.propose(leader, b"command")
+    cluster.run(5)
+    assert cluster.acknowledged == [b"command"]
+    assert {status.raft_term for status in cluster.statuses().values()} == {term}
+
+
+def test_a_leader_with_one_slow_follower_invites_nobody():
+    cluster, leader = settled(0)
+    follower = next(name for name in cluster.members if name != leader)
+    slow_down(cluster, [pair for pair in cluster.links if follower in pair], 0.4)
+    cluster.run(2)
+    assert not any(message.HasField("invitation") for _, _, message in cluster.sent)
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("delay_s", [0.27, 2])
+def test_a_leader_that_suddenly_receives_late_does_not_delay_the_election(seed, delay_s):
+    cluster, slow = settled(seed)
+    for (_, receiver), link in cluster.links.items():
+        link.delay_s = delay_s if receiver == slow else link.delay_s
+    cluster.until(lambda: cluster.leader() not in (None, slow), limit_s=0.75)
+
+
+def test_a_repeated_pre_vote_does_not_keep_a_node_from_campaigning():
+    node, own = SingleEngine(), []
+    for _ in range(4):
+        request = VoteRequest(last_index=9, last_term=4, pre=True)
+        own += [m for _, m in node.deliver("n2", 5, vote_request=request).outbox]
+        node.now_s += 0.14
+        own += [m for _, m in node.deliver("n3", 0, vote_reply=VoteReply(pre=True)).outbox]
+    assert any(message.HasField("vote_request") for message in own)
+
+
+@pytest.mark.parametrize(
+    ("inviter", "reply_s", "term"), [("n3", 0.05, 5), ("n3", 0.12, 4), ("n2", 0.05, 4)]
+)
+def test_an_invited_follower_campaigns_only_after_quick_pre_votes(inviter, reply_s, term):
+    node = SingleEngine()
+    node.deliver("n3", 4, append=Append(previous_index=1))
+    requests = node.deliver(inviter, 4, invitation=Invitation()).outbox
+    node.now_s += reply_s
+    node.deliver("n3", 4, append=Append(previous_index=1))
+    for _, message in requests:
+        reply = VoteReply(pre=True, granted=True, sequence=message.vote_request.sequence)
+        node.deliver("n2", 4, vote_reply=reply)
+    assert node.engine.status().raft_term == term
