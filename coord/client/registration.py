@@ -50,6 +50,10 @@ class Registration:
     def has_file(self) -> bool:
         return self._file is not None
 
+    @property
+    def stopped_certificates(self) -> tuple[str, ...]:
+        return tuple(self._open_request.stopped_certificates)
+
     async def load(self) -> None:
         """Reads the state file in a thread: other members may share this event loop. Raises
         Conflict if the file is from another cluster than theirs."""

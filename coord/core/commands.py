@@ -371,6 +371,8 @@ class ReportFailsafe:
     lowest_term: Term = Term(0)
     tested: LogIndex = LogIndex(0)
     unreachable: tuple[MemberId, ...] = ()
+    stopped_certificates: tuple[str, ...] = ()
+    """From feature level 7."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,14 +11,15 @@ only to a member that such a primary has to ask. That member waits until its pro
   declares it dead.
 - A successor has *stopped* if it says so itself, or if its witness saw it die. That is a fact about
   one certificate, and stays true whoever delivers it, and however late. A primary that knows this
-  certificate is that successor or needs its promise, so it ends within one promise. The member's
-  next process takes the stopped one's place, on any host.
+  certificate is that successor or needs its promise, so it ends within one promise. A process that
+  started with the proof takes the stopped one's place, on any host.
 
 tools/model/failsafe.pml is a model of these rules. The messages of `why_ineligible` can be stored
 in the replicated state and cannot be reworded (see `coord.core.fsm`).
 """
 
 import hashlib
+from collections.abc import Container
 from dataclasses import replace
 
 from coord.core.ids import NO_SESSION, LogIndex, MemberId, Term
@@ -141,15 +142,21 @@ def limit_changed(group: Group, index: LogIndex) -> Failsafe:
     return replace(record, version=index, limit_ms=max(record.limit_ms, group.spec.failsafe_ms))
 
 
-def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool) -> Failsafe:
-    """Adds or replaces a member's entry. `new.since` is the present log index."""
+def registered(
+    state: State, record: Failsafe, new: Successor, *, is_owner: bool, follows: Container[str] = ()
+) -> Failsafe:
+    """Adds or replaces a member's entry. `new.since` is the present log index. `follows` are the
+    certificates that had stopped before the member started to listen: only then does its wait for
+    earlier promises cover theirs."""
     version, old = new.since, find(record, new.member)
     if old is not None and old.incarnation == new.incarnation:
         new = replace(new, since=old.since)
     if old is not None and old.certificate == new.certificate:
         new = replace(new, key_since=old.key_since, stopped=old.stopped)
     elif old is not None and old.stopped:
-        new = replace(new, key_since=old.key_since, since=min(new.since, old.key_since))
+        new = replace(new, key_since=old.key_since)
+        if fingerprint(old.certificate) in follows:
+            new = replace(new, since=min(new.since, old.key_since))
     others = [entry for entry in record.successors if entry.member != new.member]
     if len(others) >= SUCCESSORS_MAX:
         others.remove(next(entry for entry in others if entry.session not in state.sessions))

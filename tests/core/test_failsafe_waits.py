@@ -53,11 +53,16 @@ def stopped(cluster, member, certificate=b""):
     cluster.run_planner()
 
 
-def restart(cluster, member, incarnation, certificate):
+def restart(cluster, member, incarnation, certificate, has_proof=True):
+    proof = (failsafe.fingerprint(member.encode()), failsafe.fingerprint(b"new"))
     handle = (cluster.state.session_of(cluster.group, member) or cluster.join(member)).handle
     cluster.apply(
         ReportFailsafe(
-            request_id="", handle=handle, incarnation=incarnation, certificate=certificate
+            request_id="",
+            handle=handle,
+            incarnation=incarnation,
+            certificate=certificate,
+            stopped_certificates=proof if has_proof else (),
         )
     )
     cluster.run_planner()
@@ -99,6 +104,15 @@ def test_the_next_process_takes_a_stopped_successors_place_before_the_primary_ex
     group.advance_ms(2 * EXPIRY_MS, alive=["b"])
     assert (group.primary(), record(group).former_term) == ("b", 1)
     assert record(group).former_wait_ms > LIMIT_MS  # Until b reports: a may be asking it.
+
+
+def test_a_process_that_may_have_listened_before_the_stop_does_not_take_its_place(group):
+    """It would not wait for the stopped one's last promise."""
+    end(group, "b", Cause.WITNESSED)
+    restart(group, "b", "other host", b"other", has_proof=False)
+    group.advance_ms(2 * EXPIRY_MS, alive=["b"])
+    report(group, "b", "other host", lowest_term=2)
+    assert (group.primary(), record(group).former_term) == ("", 1)
 
 
 def test_a_copy_of_the_proof_says_nothing_about_the_next_process(group):

@@ -63,7 +63,7 @@ class FailsafeRoles(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., version: _Optional[int] = ..., limit: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., successors: _Optional[_Iterable[_Union[Successor, _Mapping]]] = ..., registered: _Optional[_Union[Successor, _Mapping]] = ..., lowest_term: _Optional[int] = ..., former_term: _Optional[int] = ..., former_promise: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[int] = ..., confirmed: bool = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FailsafeReport(_message.Message):
-    __slots__ = ("session_id", "incarnation", "address", "certificate", "acknowledged", "lowest_term", "tested", "unreachable")
+    __slots__ = ("session_id", "incarnation", "address", "certificate", "acknowledged", "lowest_term", "tested", "unreachable", "stopped_certificates")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +72,7 @@ class FailsafeReport(_message.Message):
     LOWEST_TERM_FIELD_NUMBER: _ClassVar[int]
     TESTED_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     incarnation: str
     address: str
@@ -80,4 +81,5 @@ class FailsafeReport(_message.Message):
     lowest_term: int
     tested: int
     unreachable: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, session_id: _Optional[bytes] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., acknowledged: _Optional[int] = ..., lowest_term: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
+    stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, session_id: _Optional[bytes] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., acknowledged: _Optional[int] = ..., lowest_term: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ..., stopped_certificates: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -152,6 +152,7 @@ class FailsafeDriver:
             log.info("%s/%s: failsafe port: %s", self._group, self._member, listener.address)
             if isinstance(tracker, HandoffTracker):
                 tracker.endpoint = endpoint
+            tracker.failsafe.stopped_certificates = self._registration.stopped_certificates
             self._run_actions(tracker.listening(self._now(), listener))
             await asyncio.Future()
         finally:

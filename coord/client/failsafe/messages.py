@@ -46,6 +46,7 @@ def report_to_proto(report: SendFailsafeReport) -> failsafe_pb2.FailsafeReport:
         lowest_term=report.lowest_term,
         tested=report.tested,
         unreachable=report.unreachable,
+        stopped_certificates=report.stopped_certificates,
     )
 
 

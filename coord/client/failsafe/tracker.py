@@ -89,6 +89,7 @@ class SendFailsafeReport:
     lowest_term: int
     tested: int
     unreachable: tuple[str, ...]
+    stopped_certificates: tuple[str, ...] = ()
 
 
 FailsafeAction: TypeAlias = AskPromise | SendFailsafeReport
@@ -132,6 +133,8 @@ class FailsafeTracker:
         self.view: FailsafeView | None = None
         """None unless the group is in failsafe mode."""
         self.listener: Listener | None = None
+        self.stopped_certificates: tuple[str, ...] = ()
+        """Those of this member that had stopped before it started to listen."""
         self.extended_ms = MemberMs(0)
         """The deadline that promises have given the current term."""
         self._extended_version = 0
@@ -384,7 +387,13 @@ class FailsafeTracker:
         if view.registered == self.listener and not (acknowledged or lowest_term or tested):
             return []
         report = SendFailsafeReport(
-            lease.session, self.listener, acknowledged, lowest_term, tested, unreachable
+            lease.session,
+            self.listener,
+            acknowledged,
+            lowest_term,
+            tested,
+            unreachable,
+            self.stopped_certificates,
         )
         # Heartbeats wake the tracker often enough to repeat it.
         if report == self._report and now < self._report_at_ms + lease.heartbeat_ms:

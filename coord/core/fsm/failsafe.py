@@ -55,7 +55,9 @@ def _register(
     old = failsafe.find(record, session.member)
     if old and replace(old, since=new.since, key_since=new.key_since, stopped=False) == new:
         return record, old
-    record = failsafe.registered(txn.state, record, new, is_owner=is_owner)
+    record = failsafe.registered(
+        txn.state, record, new, is_owner=is_owner, follows=command.stopped_certificates
+    )
     return record, record.successors[-1]
 
 

@@ -56,6 +56,7 @@ def report_from_proto(
     # Without a record, some node may be too old to decode the command.
     if record is None or not failsafe.has_room(state, record, session.member):
         return None
+    stopped = report.stopped_certificates if state.feature_level >= STOP_PROOF_LEVEL else ()
     return ReportFailsafe(
         request_id=request_id,
         handle=session.handle,
@@ -66,6 +67,7 @@ def report_from_proto(
         lowest_term=Term(report.lowest_term),
         tested=LogIndex(report.tested),
         unreachable=tuple(MemberId(member) for member in report.unreachable),
+        stopped_certificates=tuple(stopped),
     )
 
 

@@ -29,6 +29,7 @@ _NANOS_PER_S: Final = 1_000_000_000
 _ENTRIES_MAX: Final = {
     "Open.labels": LABELS_MAX,
     "Open.stopped_certificates": STOPPED_KEPT,
+    "FailsafeReport.stopped_certificates": STOPPED_KEPT,
     "Beat.taken": SLOTS_MAX,
     "Released.slot_terms": SLOTS_MAX,
     "HeirsRequest.heirs": HEIRS_MAX,

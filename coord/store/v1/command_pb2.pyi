@@ -449,7 +449,7 @@ class Configure(_message.Message):
     def __init__(self, request_id: _Optional[str] = ..., settings: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., previous: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[ConfiguredGroup, _Mapping]]] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class ReportFailsafe(_message.Message):
-    __slots__ = ("request_id", "handle", "incarnation", "address", "certificate", "acknowledged", "lowest_term", "tested", "unreachable")
+    __slots__ = ("request_id", "handle", "incarnation", "address", "certificate", "acknowledged", "lowest_term", "tested", "unreachable", "stopped_certificates")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -459,6 +459,7 @@ class ReportFailsafe(_message.Message):
     LOWEST_TERM_FIELD_NUMBER: _ClassVar[int]
     TESTED_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     request_id: str
     handle: int
     incarnation: str
@@ -468,7 +469,8 @@ class ReportFailsafe(_message.Message):
     lowest_term: int
     tested: int
     unreachable: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[str] = ..., handle: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., acknowledged: _Optional[int] = ..., lowest_term: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
+    stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[str] = ..., handle: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., acknowledged: _Optional[int] = ..., lowest_term: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ..., stopped_certificates: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class EndFailsafeWait(_message.Message):
     __slots__ = ("group", "term")
