@@ -321,17 +321,13 @@ def test_an_idle_cluster_takes_few_steps(replicas):
     assert steps < 300, "about twenty appends a second to each follower, and their answers"
 
 
-def test_a_leader_elected_with_a_full_disk_becomes_active_once_there_is_space(replicas):
+def test_a_leader_elected_with_a_full_disk_becomes_active(replicas):
     leader = replicas.settle()
     for node in replicas.nodes.values():
         node.disk.capacity_bytes = 1 << 20
     replicas.run(1100)  # Nodes check their free space once a second.
     leader.crash()
-    replicas.run(1500)
-    assert not replicas.active_leaders
-    for node in replicas.nodes.values():
-        node.disk.capacity_bytes = 1 << 40
-    replicas.settle()
+    assert replicas.settle().engine.low_on_space
 
 
 def test_the_leader_does_not_spin_while_nothing_is_due(replicas):
