@@ -56,6 +56,18 @@ def is_renewal(stored: bytes, start: int = 0) -> bool:
     return stored.startswith(_RENEW, start)
 
 
+_UNORDERED = tuple(
+    command.SerializeToString()[:-1]
+    for command in (command_pb2.Command(configure={}), command_pb2.Command(set_heirs={}))
+)
+
+
+def may_be_overtaken(command: bytes) -> bool:
+    """Whether later proposals may enter the log first. These requests can be large, the leader adds
+    nothing to them, and their conditions are checked when they are applied."""
+    return command.startswith(_UNORDERED)
+
+
 def peek_roster(stored: bytes, start: int = 0) -> Roster | None:
     """The configuration that the command at offset `start` sets. For other commands it returns None
     without decoding them."""

@@ -96,7 +96,8 @@ class Replicator:
         now_s = self._clock.engine_s()
         self._continue_transfer(now_s)
         if self.core.is_leader() and self.transferee is None:
-            for number, command in proposals:
+            voters = {peer: self.progress[peer] for peer in self.membership.voters}
+            for number, command in self.sender.admit(proposals, voters, self.membership.quorum):
                 roster = peek_roster(command)
                 if roster is not None and self.check_change(roster):
                     self.ready.dropped.append(number)
@@ -108,7 +109,7 @@ class Replicator:
                 if roster is not None:
                     self._update_membership([self.journal[-1]])
         else:
-            self.ready.dropped += [number for number, _ in proposals]
+            self.ready.dropped += [number for number, _ in (*self.sender.drop_held(), *proposals)]
         self._expect_replies()
         self._invite_successor()
         self.elections.before_tick()
@@ -225,6 +226,7 @@ class Replicator:
             return
         self.progress[peer] = self.progress[peer].reconnected(self._clock.engine_s())
         if self.core.is_leader():
+            self.core.set_last_response(peer, self.progress[peer].last_contact_s)
             # Resume after the match index. If that is unknown, the peer's reply corrects it.
             matched = self.core.match_index(peer)
             self.core.rewind(peer, matched + 1 if matched else self.core.next_index(peer))
@@ -283,7 +285,6 @@ class Replicator:
             if result.entries:
                 reply.sync_ms = self.journal.last_sync_ms
                 self._receiver.reset()
-                self._parts.reset()
         reply.sequence = append.sequence
         self._send(peer, append_reply=reply)
 
@@ -331,7 +332,7 @@ class Replicator:
         if sent is not None:
             self.slow_links.record_reply(peer, sent, disk_ms / 1000)
             self.sender.on_reply(peer, progress, sent, reply)
-        if self.core.next_index(peer) <= self.journal[-1][1]:
+        if self.core.next_index(peer) <= self.journal[-1][1] or self.sender.sends_ahead:
             self._replied[peer] = None
 
     # ---- heartbeat fast path ----
@@ -392,6 +393,7 @@ class Replicator:
             and reply.next_index - 1 <= core.commit_index()
             and progress is not None
             and self.transferee is None
+            and not self.sender.sends_ahead
             and core.next_index(peer) > self.journal[-1][1]
             and self.membership.accepts_reply(peer, message.since)
         )

@@ -3,15 +3,24 @@
 Renewals and other small commands leave as soon as they are appended. Everything else is bulk data,
 and goes in small messages as the follower's window allows. A follower that is behind is sent its
 window in addition to the amount that such commands add to the log, so it always gains on them.
+
+No entry commits before the ones ahead of it. So a large request is sent first, and appended only
+when a majority holds it. Renewals go on meanwhile.
 """
 
-from collections.abc import Callable, Iterable
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from coord.core.ids import NodeName
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.progress import Progress, Sent
-from coord.engine.raft.snapshot_transfer import EntrySender, OutgoingSnapshot, SnapshotSender
+from coord.engine.raft.snapshot_transfer import (
+    NOT_APPENDED,
+    EntrySender,
+    OutgoingSnapshot,
+    SnapshotSender,
+)
 from coord.engine.raft.validation import LogEntry
 from coord.engine.storage.journal import Journal
 from coord.engine.stored_log import COMMAND
@@ -19,10 +28,12 @@ from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.errors import BrokenInvariant
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import is_renewal
+from coord.wire.commands import is_renewal, may_be_overtaken
 
 SMALL_BYTES = 1024
 """A command of this size is not bulk data."""
+HELD_MAX = 16
+"""Large requests that wait until a majority holds them. Further ones are appended at once."""
 BATCH_ENTRIES = 1024
 """Limits an append beside its size, because small entries cost time by number."""
 LOG_PREFERRED_BYTES = 1 << 20
@@ -52,6 +63,44 @@ class Sender:
         """What this step has appended, without bulk data."""
         self._transfers: dict[NodeName, SnapshotSender] = {}
         """They outlast connections, terms and newer snapshots."""
+        self._held: deque[tuple[int, bytes]] = deque()
+        """Proposals that are not appended yet. The first is being sent ahead."""
+        self._ahead: dict[NodeName, EntrySender] = {}
+
+    def admit(
+        self,
+        proposals: Sequence[tuple[int, bytes]],
+        voters: Mapping[NodeName, Progress],
+        quorum: int,
+    ) -> list[tuple[int, bytes]]:
+        """The proposals to append now, from these and earlier ones. `voters` are the other ones."""
+        admitted = []
+        if self._held and quorum <= 1 + sum(
+            self._holds(peer) or not progress.takes_parts for peer, progress in voters.items()
+        ):
+            admitted.append(self._held.popleft())
+            self._ahead = {}
+        for proposal in proposals:
+            is_large = len(proposal[1]) > PIECE_BYTES and may_be_overtaken(proposal[1])
+            if is_large and quorum > 1 and len(self._held) < HELD_MAX:
+                self._held.append(proposal)
+                self.core.send_soon()
+            else:
+                admitted.append(proposal)
+        return admitted
+
+    def drop_held(self) -> list[tuple[int, bytes]]:
+        """This node may append nothing now. Returns the proposals that were waiting."""
+        held, self._held, self._ahead = list(self._held), deque(), {}
+        return held
+
+    @property
+    def sends_ahead(self) -> bool:
+        return bool(self._held)
+
+    def _holds(self, peer: NodeName) -> bool:
+        ahead = self._ahead.get(peer)
+        return ahead is not None and ahead.received_bytes == ahead.size
 
     def on_append(self) -> None:
         """This leader has appended an entry."""
@@ -71,6 +120,8 @@ class Sender:
         """Sends what the follower lacks, as far as the limits allow. With `heartbeat`, it gets at
         least one message."""
         before = progress.sequence
+        if progress.last_contact_s > self._clock.engine_s():  # See `expect_silence`.
+            self.core.set_last_response(peer, progress.last_contact_s)
         if transfer := self._snapshot_for(peer, progress):
             while progress.may_send(transfer):
                 self._send_chunk(peer, progress, transfer, progress.window.piece)
@@ -78,9 +129,12 @@ class Sender:
                 self._send_chunk(peer, progress, transfer, 0)
             return
         self._send_entries(peer, progress)
+        in_parts = progress.large_entry or self._ahead_for(peer, progress)
+        while in_parts and progress.may_send(in_parts):
+            self._send_part(peer, progress, in_parts, progress.window.piece)
         if heartbeat and progress.sequence == before:
-            if progress.large_entry:
-                self._send_part(peer, progress, progress.large_entry, 0)
+            if in_parts:
+                self._send_part(peer, progress, in_parts, 0)
             else:
                 self._send_append(peer, progress.record_send(self._clock.engine_s()))
 
@@ -99,6 +153,8 @@ class Sender:
                 progress.takes_parts, progress.large_entry = False, None
         else:
             received = reply.part_bytes or reply.snapshot_bytes
+            if isinstance(transfer, EntrySender):
+                transfer.received_bytes = received
             if received != sent.end and progress.may_resume(sent.sequence):
                 transfer.resume_at(received)
                 if not received and self._transfers.get(peer) is transfer:
@@ -131,8 +187,16 @@ class Sender:
             self._send_append(peer, sequence, entries)
             urgent, next_index = max(0, urgent - size), next_index + len(entries)
             self.core.set_next_index(peer, next_index)
-        while progress.large_entry and progress.may_send(progress.large_entry):
-            self._send_part(peer, progress, progress.large_entry, window.piece)
+
+    def _ahead_for(self, peer: NodeName, progress: Progress) -> EntrySender | None:
+        """The request to send ahead, for a follower that has been sent the whole log."""
+        if not (self._held and progress.takes_parts):
+            return None
+        if self.core.next_index(peer) <= self._journal[-1][1]:
+            return None
+        if peer not in self._ahead:
+            self._ahead[peer] = EntrySender((COMMAND + self._held[0][1], NOT_APPENDED, 0))
+        return self._ahead[peer]
 
     def _send_part(self, peer: NodeName, progress: Progress, entry: EntrySender, size: int) -> None:
         part = entry.part(size)

@@ -15,6 +15,8 @@ from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.store.v1 import peer_pb2
 
 CHUNK_BYTES = PIECE_BYTES
+NOT_APPENDED = 1 << 63
+"""The index of a command that is sent ahead of its entry. No follower ever reaches it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,13 +92,20 @@ class EntrySender(Transfer):
     def __init__(self, entry: LogEntry) -> None:
         self._command, index, self._raft_term = entry
         super().__init__(index, len(self._command))
+        self.received_bytes = 0
+        self._digest = sha256(self._command).digest()
 
     def part(self, size: int) -> peer_pb2.EntryPart:
         """The next part, of at most `size` bytes. An empty one serves as a heartbeat."""
         offset, data = self.offset, self._command[self.offset : self.offset + size]
         self.offset += len(data)
         return peer_pb2.EntryPart(
-            raft_term=self._raft_term, offset=offset, total_bytes=self.size, data=data
+            raft_term=self._raft_term,
+            offset=offset,
+            total_bytes=self.size,
+            data=data,
+            digest=self._digest,
+            ahead=self.index == NOT_APPENDED,
         )
 
 
@@ -117,14 +126,16 @@ class _Receiver:
 
     def _add(
         self, identity: tuple[object, ...], piece: peer_pb2.SnapshotChunk | peer_pb2.EntryPart
-    ) -> bytes | None:
+    ) -> bool:
+        """True if the data is complete."""
         if identity != self._identity:
             self._identity = identity
             self._data = bytearray()
         if piece.offset == len(self._data):
             self._data += piece.data
-        if len(self._data) < piece.total_bytes:
-            return None
+        return len(self._data) >= piece.total_bytes
+
+    def _take(self) -> bytes:
         data = bytes(self._data)
         self.reset()
         return data
@@ -144,10 +155,11 @@ class EntryReceiver(_Receiver):
             commit_index=append.commit_index,
         )
         local = entry_at(log, index)
-        if index < log[0][1] or (local is not None and local[2] == raft_term):
+        is_present = index < log[0][1] or (local is not None and local[2] == raft_term)
+        if is_present and not append.part.ahead:
             result.previous_index, result.previous_term = index, raft_term
-        elif command := self._add((index, raft_term), append.part):
-            result.entries.add(index=index, raft_term=raft_term, command=command)
+        elif self._add((append.part.digest,), append.part) and not append.part.ahead:
+            result.entries.add(index=index, raft_term=raft_term, command=self._take())
         return result
 
 
@@ -155,8 +167,7 @@ class SnapshotReceiver(_Receiver):
     def add(self, chunk: peer_pb2.SnapshotChunk) -> Snapshot | None:
         """Returns the snapshot once it is complete and its digest matches."""
         identity = (chunk.last_index, chunk.last_term, chunk.total_bytes, chunk.digest)
-        payload = self._add(identity, chunk)
-        if payload is None or not is_intact(payload, chunk.digest):
+        if not self._add(identity, chunk) or not is_intact(payload := self._take(), chunk.digest):
             return None
         return Snapshot(
             index=chunk.last_index,

@@ -116,16 +116,20 @@ class Append(_message.Message):
     def __init__(self, previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., sequence: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., acked_index: _Optional[int] = ..., part: _Optional[_Union[EntryPart, _Mapping]] = ...) -> None: ...
 
 class EntryPart(_message.Message):
-    __slots__ = ("raft_term", "offset", "total_bytes", "data")
+    __slots__ = ("raft_term", "offset", "total_bytes", "data", "digest", "ahead")
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    AHEAD_FIELD_NUMBER: _ClassVar[int]
     raft_term: int
     offset: int
     total_bytes: int
     data: bytes
-    def __init__(self, raft_term: _Optional[int] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
+    digest: bytes
+    ahead: bool
+    def __init__(self, raft_term: _Optional[int] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., ahead: bool = ...) -> None: ...
 
 class AppendReply(_message.Message):
     __slots__ = ("sequence", "next_index", "success", "reset", "conflict_term", "snapshot_bytes", "part_bytes", "sync_ms")

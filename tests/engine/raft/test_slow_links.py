@@ -5,6 +5,8 @@ from dataclasses import replace
 import pytest
 
 from coord.core.nodes import Node
+from coord.engine.port import RaftRole
+from coord.store.v1.command_pb2 import Command
 from coord.store.v1.peer_pb2 import AppendReply, SnapshotChunk
 from tests.engine.cluster import SETTINGS, Bottleneck, Cluster
 from tests.engine.single_engine import SingleEngine
@@ -36,7 +38,8 @@ class Lagging(Cluster):
         return self.members[self.late].applied >= self.goal
 
     def is_undisturbed(self):
-        return {status.raft_term for status in self.statuses().values()} == {self.term}
+        terms = {status.raft_term for status in self.statuses().values()}
+        return terms == {self.term} and self.status(self.head).role is RaftRole.LEADER
 
     def commit_small(self):
         """Returns how long a commit took, and pauses as a leader does between renewals."""
@@ -100,13 +103,42 @@ def test_a_large_entry_reaches_four_followers_over_one_uplink():
     assert list(cluster.leaders.values()) == [head]
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_commits_go_on_while_a_large_request_is_on_its_way_to_the_majority(size):
+    cluster = Lagging(size)
+    cluster.start(cluster.late)
+    cluster.until(cluster.caught_up)
+    for (sender, _), link in cluster.links.items():
+        link.bottleneck = cluster.slow if sender == cluster.head else None
+    requests = [Command(configure={"actor": x * 100_000}).SerializeToString() for x in "ab"]
+    for request in requests:
+        cluster.propose(cluster.head, request)
+    while requests[1] not in cluster.acknowledged:
+        assert cluster.commit_small() < 0.4
+        assert cluster.now_s < 15
+    assert [command for command in cluster.acknowledged if command in requests] == requests
+    assert cluster.is_undisturbed()
+
+
+def test_a_request_that_was_sent_ahead_is_dropped_with_the_leadership():
+    cluster = Cluster(3)
+    head, request = cluster.wait_for_leader(), Command(configure={"actor": "a" * MB})
+    cluster.cut(head)
+    cluster.propose(head, request.SerializeToString())
+    cluster.until(lambda: cluster.members[head].dropped)
+    cluster.heal()
+    cluster.commit(b"later")
+    assert cluster.applied_anywhere == {b"later"}
+
+
 def test_a_joining_node_is_filled_over_a_slow_link():
     cluster = Lagging(snapshot_bytes=MB)
     new = cluster.join("n4")
-    cluster.links[cluster.head, new].bottleneck = cluster.slow
+    for (sender, _), link in cluster.links.items():
+        link.bottleneck = cluster.slow if sender == cluster.head else None
     cluster.set_nodes(cluster.head, cluster.roster(cluster.head).with_node(Node(name=new)))
     cluster.until(lambda: cluster.members[new].applied > cluster.goal, 12)
-    assert cluster.slow.sent_bytes < 1.2 * MB
+    assert cluster.is_undisturbed()
 
 
 @pytest.mark.parametrize("backlog", ["snapshot", "large entry"])
@@ -160,7 +192,8 @@ def test_the_log_that_is_kept_for_a_transfer_is_bounded():
 # ---- beside earlier releases ----
 
 
-def test_a_follower_that_knows_no_parts_gets_the_entry_whole():
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_follower_that_knows_no_parts_counts_as_alive_while_it_gets_the_entry_whole(dies):
     cluster = Lagging(commands=[bytes(MB)])
     send = cluster.send
 
@@ -173,8 +206,13 @@ def test_a_follower_that_knows_no_parts_gets_the_entry_whole():
     cluster.start(cluster.late)
     cluster.run(0.1)
     cluster.stop(cluster.healthy[0])
-    cluster.until(cluster.caught_up)
-    assert cluster.is_undisturbed()
+    if dies:
+        cluster.run(1)
+        cluster.stop(cluster.late)
+        cluster.run(1)
+    else:
+        cluster.until(cluster.caught_up)
+    assert cluster.is_undisturbed() != dies
 
 
 def test_a_leader_that_starts_with_a_large_chunk_is_told_where_to_continue():

@@ -122,6 +122,25 @@ async def test_an_unresolvable_host_is_logged_once_and_retried(
         await until(lambda: one.linked(N2, N3))
 
 
+async def test_a_name_is_resolved_again_when_its_link_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    one, before, after = (Node(name, address_table(N1, N2)) for name in (N1, N2, N2))
+    real, named = socket.getaddrinfo, [before]
+
+    def resolve(host: str, port: int, *more: Any, **options: Any) -> Any:
+        if host == "n2.site":
+            host, _, text = named[0].links.address.rpartition(":")
+            port = int(text)
+        return real(host, port, *more, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    async with running(one, before, after):
+        one.addresses[N2] = "n2.site:1"
+        await until(lambda: before.linked(N1))
+        named[0] = after
+        await before.links.close()
+        await until(lambda: after.linked(N1))
+
+
 class Relay:
     """A TCP relay between two nodes that can stop forwarding silently."""
 
