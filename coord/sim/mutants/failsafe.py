@@ -181,8 +181,8 @@ def unregistered_are_eligible(patches: Patches) -> None:
 
 
 def registered_owner_not_awaited(patches: Patches) -> None:
-    def registered(original: Original, *args: Any, is_owner: bool) -> Any:
-        return original(*args, is_owner=False)
+    def registered(original: Original, *args: Any, **keywords: Any) -> Any:
+        return original(*args, **keywords | {"is_owner": False})
 
     patches.wrap(failsafe, "registered", registered)
 
