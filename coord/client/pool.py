@@ -80,6 +80,8 @@ class NodeChannels:
         self._channel_credentials: grpc.ChannelCredentials | None = None
         """What `_channels` were opened with."""
         self._retired: set[grpc.aio.Channel] = set()
+        self._surveyed: set[str] = set()
+        """Endpoints whose channels were opened for a survey."""
         self._discarded: set[str] = set()
         """Endpoints whose next channel must not share a connection."""
         self._streams: dict[grpc.aio.Call, grpc.aio.Channel] = {}
@@ -275,19 +277,26 @@ class NodeChannels:
         self.directory.next_survey_ms = now + SURVEY_PAUSE_MS
         self.directory.unanswered = [name for name in self.endpoints if name not in answers]
         cluster.settle(answers, now)
+        if not cluster.must_ask:  # Otherwise another survey follows.
+            self._close_surveyed()
         if before and not before.matches(cluster.identity):
             log.warning("cluster '%s' was restored: continuing with '%s'", before, cluster.identity)
         if cluster.problem not in ("", problem):
             log.error("%s", cluster.problem)
 
     async def _ask(self, endpoint: str) -> Answer:
-        """Keeps only the connection that the next call would open."""
         own, metadata = self.cluster.identity or self.cluster.expected, self._credentials.metadata
-        if endpoint == self.endpoints.pick(self.clock.member_ms())[0]:
-            return await ask_node(self.channel(endpoint), metadata, own)
-        credentials = self._credentials.channel_credentials
-        async with open_channel(endpoint, credentials, self._options) as channel:
-            return await ask_node(channel, metadata, own)
+        if endpoint not in self._channels:
+            self._surveyed.add(endpoint)
+        return await ask_node(self.channel(endpoint), metadata, own)
+
+    def _close_surveyed(self) -> None:
+        """Of the connections that surveys have opened, keeps those that calls use or will use."""
+        next_call = self.endpoints.pick(self.clock.member_ms(), self.directory.unanswered)[0]
+        surveyed, self._surveyed = self._surveyed, set()
+        for endpoint in surveyed.intersection(self._channels) - {next_call}:
+            if self._channels[endpoint] not in self._streams.values():
+                self._retire(endpoint)
 
     async def _reload_credentials(self) -> None:
         self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.

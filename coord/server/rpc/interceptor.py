@@ -182,7 +182,8 @@ class Interceptor:
             quota = admission.public_streams if public else admission.watches
         else:
             quota = admission.calls
-        is_read = public or permission is Permission.READ
+        # Members list the nodes before they join, and reads are paused while many are joining.
+        is_read = public or (permission is Permission.READ and descriptor.name != "ListNodes")
         return _Method(
             path=path,
             serve=serve,
