@@ -193,7 +193,7 @@ class Client:
         channel = self._pool.channel(endpoint)
         stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
         call = stub.Watch(request, metadata=self._pool.metadata(endpoint))
-        self._pool.keep_open(channel, call)
+        self._pool.keep_open(channel)
         timeout_s: float | None = silence_s
         first = True
         try:
@@ -212,6 +212,7 @@ class Client:
             raise self._pool.note_failure(endpoint, rpc_error) from None
         finally:
             call.cancel()
+            self._pool.release(channel)
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""

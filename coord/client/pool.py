@@ -5,6 +5,7 @@ which cluster each endpoint leads to."""
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from itertools import cycle
 from math import inf
 from typing import Any
 
@@ -46,12 +47,19 @@ REFRESH_S = 10.0
 REFRESH_TIMEOUT_S = 2.0
 SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
+STANDBY_CHECK_S = 17.0
+"""A missing standby connection is opened after one to 1.5 times this long. An open one gets a call
+every second time, because nodes close a connection after about a minute without any."""
+STANDBY_TIMEOUT_S = 10.0
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
 
 class NodeChannels:
     """One gRPC channel per node, opened on first use."""
+
+    standbys = 0
+    """How many idle connections to other nodes are kept."""
 
     def __init__(
         self,
@@ -84,7 +92,8 @@ class NodeChannels:
         """Endpoints whose channels were opened for a survey."""
         self._discarded: set[str] = set()
         """Endpoints whose next channel must not share a connection."""
-        self._streams: dict[grpc.aio.Call, grpc.aio.Channel] = {}
+        self._streams: list[grpc.aio.Channel] = []
+        """The channel of each open stream."""
         self._tasks: dict[object, asyncio.Task[None]] = {}
         self._reload_now, self._test_now = asyncio.Event(), asyncio.Event()
         self._reloaded = asyncio.Event()
@@ -151,13 +160,13 @@ class NodeChannels:
         """Calls name the cluster, so that any other refuses them."""
         return (*self._credentials.metadata, *self.cluster.metadata())
 
-    def keep_open(self, channel: grpc.aio.Channel, stream: grpc.aio.Call) -> None:
-        """Keeps `channel` open until `stream` ends, even if it is replaced meanwhile."""
-        self._streams[stream] = channel
-        stream.add_done_callback(lambda _: self._forget(stream))
+    def keep_open(self, channel: grpc.aio.Channel) -> None:
+        """Keeps `channel` open for a stream until `release`, even if it is replaced meanwhile."""
+        self._streams.append(channel)
 
-    def _forget(self, stream: grpc.aio.Call) -> None:
-        self._close_if_unused(self._streams.pop(stream))
+    def release(self, channel: grpc.aio.Channel) -> None:
+        self._streams.remove(channel)
+        self._close_if_unused(channel)
 
     def note_response(self, endpoint: str, header: types_pb2.ResponseHeader) -> None:
         """Learns the nodes from a response. Raises Unavailable if it is from another cluster."""
@@ -194,9 +203,8 @@ class NodeChannels:
             self._test_now.set()
         if isinstance(error, Unavailable | OutcomeUnknown) and len(self.endpoints) == 1:
             # Behind a single address, only a new connection can lead to another node.
-            channel = self._channels.get(endpoint)
-            if channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY:
-                self.discard(endpoint, channel)
+            if self.is_connected(endpoint):
+                self.discard(endpoint, self._channels[endpoint])
         if isinstance(error, Unavailable):
             cause = connection_cause(rpc_error.details() or "")
             if cause and self._logged_causes.get(endpoint) != cause:
@@ -225,6 +233,19 @@ class NodeChannels:
         """Keeps the node list current in a client that may make no calls for a long time."""
         if self.directory.enabled:
             self._start("refresh", lambda: self._refresh_nodes(ask_now))
+
+    def keep_standbys(self) -> None:
+        """Keeps connections to further configured endpoints open, beginning with a survey's."""
+        if sum(map(self.directory.is_configured, self.endpoints)) > 1:
+            self._start("standbys", self._keep_standbys)
+
+    def is_connected(self, endpoint: str) -> bool:
+        channel = self._channels.get(endpoint)
+        return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
+
+    def check_connection(self, endpoint: str) -> None:
+        """Makes a call in the background, and discards the connection unless a node answers."""
+        self._start(("check", endpoint), lambda: self._check_connection(endpoint))
 
     def abandon(self) -> None:
         """Lets the background tasks end although nobody will call `close`. Thread-safe."""
@@ -260,7 +281,7 @@ class NodeChannels:
             await channel.close(UNUSED_CHANNEL_S)
             self._retired.discard(channel)
 
-        if channel in self._retired and channel not in self._streams.values():
+        if channel in self._retired and channel not in self._streams:
             self._start(channel, close)
 
     def _start_survey(self) -> asyncio.Task[None]:
@@ -292,11 +313,39 @@ class NodeChannels:
 
     def _close_surveyed(self) -> None:
         """Of the connections that surveys have opened, keeps those that calls use or will use."""
-        next_call = self.endpoints.pick(self.clock.member_ms(), self.directory.unanswered)[0]
+        answered = [name for name in self.endpoints if name not in self.directory.unanswered]
         surveyed, self._surveyed = self._surveyed, set()
-        for endpoint in surveyed.intersection(self._channels) - {next_call}:
-            if self._channels[endpoint] not in self._streams.values():
+        for endpoint in surveyed.intersection(self._channels) - {*answered[: 1 + self.standbys]}:
+            if self._channels[endpoint] not in self._streams:
                 self._retire(endpoint)
+
+    async def _keep_standbys(self) -> None:
+        for refresh in cycle((False, True)):
+            await asyncio.sleep(STANDBY_CHECK_S * (1 + self._rng.fraction() / 2))
+            idle = [
+                name
+                for name in self.endpoints
+                if self.directory.is_configured(name)
+                and name not in self.directory.removed
+                and self._channels.get(name) not in self._streams
+            ]
+            idle.sort(key=self.is_connected, reverse=True)
+            for endpoint in idle[: self.standbys]:
+                if refresh or not self.is_connected(endpoint):
+                    self.check_connection(endpoint)
+
+    async def _check_connection(self, endpoint: str) -> None:
+        channel = self.channel(endpoint)
+        try:
+            await discovery_pb2_grpc.DiscoveryServiceStub(channel).ListNodes(
+                discovery_pb2.ListNodesRequest(),
+                timeout=STANDBY_TIMEOUT_S,
+                metadata=self.metadata(endpoint),
+            )
+        except grpc.aio.AioRpcError as error:
+            if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+                self.discard(endpoint, channel)
+                self.endpoints.postpone(endpoint)
 
     async def _reload_credentials(self) -> None:
         self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.

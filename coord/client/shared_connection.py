@@ -168,6 +168,15 @@ class _MemberPool(ChannelPool):
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)
 
+    def keep_standbys(self) -> None:
+        self._shared.keep_standbys()
+
+    def is_connected(self, endpoint: str) -> bool:
+        return self._shared.is_connected(endpoint)
+
+    def check_connection(self, endpoint: str) -> None:
+        self._shared.check_connection(endpoint)
+
     def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
         return self._shared.metadata(endpoint)
 

@@ -5,7 +5,7 @@ streams can be replaced here, and the only effect on the lease tracker is an ear
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -30,16 +30,24 @@ SPARE_IDLE_MS = 10_000
 """An unused spare stream is closed after this time."""
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""
+OVERLOAD_SHARE = 20
+"""If a timer is late by the lease divided by this, the member's own process is the slow part."""
 READ_S = 0.01
 """Time within which a reply that has arrived is read, unless this process is busy."""
 
 
+SessionCall: TypeAlias = (
+    "grpc.aio.StreamStreamCall[member_pb2.SessionRequest, member_pb2.SessionResponse]"
+)
 OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], None]"
 OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
 class ChannelPool(NodeChannels):
     """Channels that carry Session streams."""
+
+    standbys = 2
+    """If all members of a failed node began with a TLS handshake, those could outlast a lease."""
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
@@ -69,15 +77,21 @@ class SessionStream:
         self._pool = pool
         channel = self._channel = pool.channel(endpoint)
         stub = member_pb2_grpc.MemberServiceStub(channel)
-        self._call = stub.Session(metadata=pool.metadata(endpoint))
-        pool.keep_open(channel, self._call)
-        self._writing = asyncio.create_task(self._write())
-        self._reading = asyncio.create_task(self._read())
+        call = stub.Session(metadata=pool.metadata(endpoint))
+        self._call: SessionCall | None = call
+        """None once it has ended: gRPC keeps the connection open as long as this object exists."""
+        pool.keep_open(channel)
+        self._writing = asyncio.create_task(self._write(call))
+        self._reading = asyncio.create_task(self._read(call))
 
     def put(self, request: member_pb2.SessionRequest) -> None:
         try:
             self._unsent.put_nowait(request)
         except asyncio.QueueFull:
+            self._cancel()
+
+    def _cancel(self) -> None:
+        if self._call is not None:
             self._call.cancel()
 
     @property
@@ -101,24 +115,23 @@ class SessionStream:
     def close(self) -> None:
         """Cancels the call without calling `on_end`."""
         self._on_end = _ignore_end
-        self._call.cancel()
-        self._writing.cancel()
+        self._cancel()
 
     async def wait_closed(self) -> None:
         await asyncio.wait({self._reading, self._writing})
 
-    async def _write(self) -> None:
+    async def _write(self, call: SessionCall) -> None:
         try:
             while True:
-                await self._call.write(await self._unsent.get())
-        except (grpc.aio.BaseError, asyncio.InvalidStateError):
+                await call.write(await self._unsent.get())
+        except (grpc.aio.BaseError, asyncio.InvalidStateError, asyncio.CancelledError):
             return  # The reader reports the error.
 
-    async def _read(self) -> None:
+    async def _read(self, call: SessionCall) -> None:
         error: CoordError | None = None
         checked = None
         try:
-            while (response := await self._call.read()) is not grpc.aio.EOF:
+            while (response := await call.read()) is not grpc.aio.EOF:
                 header = response.header
                 # The client may have moved to another cluster since the stream was opened.
                 clusters = (header.cluster_id, header.cluster_uid, self._pool.cluster.identity)
@@ -130,13 +143,15 @@ class SessionStream:
             error = self._pool.note_failure(self.endpoint, rpc_error)
         except Unavailable as foreign:
             error = foreign
-            self._call.cancel()
         except asyncio.CancelledError:
             pass  # gRPC's signal for a cancelled call; this task itself is never cancelled.
         except Exception:
             log.exception("a message from %s could not be handled", self.endpoint)
         finally:
+            call.cancel()
+            self._call = None
             self._writing.cancel()
+            self._pool.release(self._channel)
             self._on_end(self, error)
 
 
@@ -210,7 +225,8 @@ class HedgedStreams:
         self._retry = None
         if self._closed or self._main is not None:
             return
-        endpoint, wait_ms = self._pool.endpoints.pick(self._now())
+        self._pool.keep_standbys()
+        endpoint, wait_ms = self._pick(self._now())
         if wait_ms:
             self._retry = asyncio.get_running_loop().call_later(wait_ms / 1000, self.connect)
             return
@@ -226,14 +242,15 @@ class HedgedStreams:
             main.stream.put(request)
             return
         if hedge:
-            self._send_heartbeat(self._next_path(main, now), request, now)
+            if path := self._next_path(main, now):
+                self._send_heartbeat(path, request, now)
             return
         self._expect_ack(now)
         self._send_heartbeat(main, request, now)
-        if not self._spares:
+        if not self._attempts:
             preferred = self._pool.endpoints.preferred_to_retry(main.stream.endpoint, now)
             if preferred is not None:
-                self._returning = self._open_spare(preferred)
+                self._returning = self._working_path(preferred) or self._open_spare(preferred)
                 self._send_heartbeat(self._returning, request, now)
 
     def switch_node(self) -> None:
@@ -292,12 +309,12 @@ class HedgedStreams:
         if lease is None:
             self._end_search()
             return
-        if not self._attempts and (wait_ms := self._patience_ms(now, now - due_ms)):
+        if wait_ms := self._patience_ms(lease, now, now - due_ms):
             self._schedule(now + wait_ms, lease)
             return
         if expires:
-            # Nodes that have stalled would perform all of these handshakes when they continue.
-            for path in [path for path in self._spares if not path.stream.connected]:
+            # Nodes that have stalled would have to accept all of these when they continue.
+            for path in [path for path in self._spares if path.silent_since_ms is not None]:
                 self._close_spare(path)
         else:
             self._attempts += 1
@@ -306,10 +323,12 @@ class HedgedStreams:
         if not expires:
             self._on_hedge()
 
-    def _patience_ms(self, now: int, late_ms: int) -> int:
-        """How much longer to wait before the first attempt."""
-        if self._main is None:
+    def _patience_ms(self, lease: hedging.Lease, now: int, late_ms: int) -> int:
+        """How much longer to wait before the next attempt."""
+        if self._main is None or now >= lease.ends_ms:
             return 0
+        if self._attempts:
+            return late_ms if late_ms > lease.length_ms // OVERLOAD_SHARE else 0
         left_ms = max(0, self._latest_start_ms - now)
         if self._main.waiting:
             return left_ms
@@ -322,25 +341,32 @@ class HedgedStreams:
         self._search, self._attempts = None, 0
         self._tried.clear()
 
-    def _next_path(self, main: _Path, now: MemberMs) -> _Path:
+    def _next_path(self, main: _Path, now: MemberMs) -> _Path | None:
         """Prefers streams that are open, and replaces a connection only if it has been silent."""
         endpoints, own = self._pool.endpoints, main.stream.endpoint
         if self._all_tried(main):
+            connecting = {one.stream.endpoint for one in self._spares if not one.stream.connected}
+            if self._tried and self._tried <= connecting:
+                return None  # No new connection is accepted, so a further one would only wait too.
             endpoint = own
             self._tried.clear()
         else:
             skipped = {own, *self._tried}
-            working = (one.stream.endpoint for one in self._spares if one.silent_since_ms is None)
-            endpoint = next(
-                (name for name in working if name not in skipped), endpoints.pick(now, skipped)[0]
+            working = (
+                name for name in endpoints if name not in skipped and self._working_path(name)
             )
+            endpoint = next(working, self._pick(now, skipped)[0])
             self._tried.add(endpoint)
-        existing = [path for path in self._paths() if path.stream.endpoint == endpoint]
-        if existing:
-            if existing[-1].silent_since_ms is None and len(endpoints) > 1:
-                return existing[-1]
-            existing[-1].stream.discard_connection()
+        if len(endpoints) > 1 and (path := self._working_path(endpoint)):
+            return path
+        for path in self._paths():
+            if path.stream.endpoint == endpoint:
+                path.stream.discard_connection()
         return self._open_spare(endpoint)
+
+    def _working_path(self, endpoint: str) -> _Path | None:
+        paths = (path for path in self._paths() if path.stream.endpoint == endpoint)
+        return next((path for path in paths if path.silent_since_ms is None), None)
 
     def _all_tried(self, main: _Path) -> bool:
         return {main.stream.endpoint, *self._tried}.issuperset(self._pool.endpoints)
@@ -349,6 +375,13 @@ class HedgedStreams:
 
     def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()
+
+    def _pick(self, now: MemberMs, avoid: Collection[str] = ()) -> tuple[str, int]:
+        """As `Endpoints.pick`, but a node that is connected comes before one that is not."""
+        endpoints = self._pool.endpoints
+        skipped = {*avoid, *(name for name in endpoints if not self._pool.is_connected(name))}
+        endpoint, wait_ms = endpoints.pick(now, skipped)
+        return endpoints.pick(now, avoid) if wait_ms or endpoint in skipped else (endpoint, 0)
 
     def _paths(self) -> list[_Path]:
         return [self._main, *self._spares] if self._main else list(self._spares)
@@ -359,6 +392,7 @@ class HedgedStreams:
     def _open(self, endpoint: str) -> _Path:
         for path in [path for path in self._spares if path.stream.endpoint == endpoint]:
             if self._is_dead(path):
+                path.stream.discard_connection()
                 self._close_spare(path)
         return _Path(self._pool.stream(endpoint, self._handle_response, self._handle_end))
 
@@ -371,8 +405,8 @@ class HedgedStreams:
 
     def _close_spare(self, path: _Path) -> None:
         self._spares.remove(path)
-        if path.silent_since_ms is not None:
-            path.stream.discard_connection()
+        if not path.stream.connected:
+            path.stream.discard_connection()  # Otherwise gRPC would go on connecting.
         path.stream.close()
 
     def _is_dead(self, path: _Path) -> bool:
@@ -434,12 +468,15 @@ class HedgedStreams:
         path.waiting = False
         main = self._main
         if main is not None and path is not main:
-            if not (self._attempts or path is self._returning):
-                return  # A late answer to an earlier search.
+            returns = path is self._returning and now - path.sent_ms <= self._lease_ms // 6
+            if not (self._attempts or returns):
+                return  # A late answer.
             self._pool.endpoints.postpone(main.stream.endpoint)
             self._make_main(path)
         self._end_search()
         for spare in [spare for spare in self._spares if now - spare.sent_ms > SPARE_IDLE_MS]:
+            if spare.silent_since_ms is not None and spare.stream.connected:
+                self._pool.check_connection(spare.stream.endpoint)
             self._close_spare(spare)
 
     def _handle_redirect(self, path: _Path, endpoints: Sequence[str]) -> None:
@@ -447,7 +484,7 @@ class HedgedStreams:
         now, leaving = self._now(), path.stream.endpoint
         self._pool.endpoints.mark_leaving(leaving, endpoints, now)
         if path is self._main:
-            other, wait_ms = self._pool.endpoints.pick(now, avoid=(leaving,))
+            other, wait_ms = self._pick(now, (leaving,))
             if not wait_ms and other != leaving:
                 self._make_main(self._open_spare(other))
                 self._on_connected()
@@ -463,7 +500,7 @@ class HedgedStreams:
                 self._on_error(self._pool.endpoints.cluster.verdict(now) or error)
             self._replace_main()
             return
-        self._spares.remove(path)
+        self._close_spare(path)
         lease = self._lease()
         if self._attempts and main and lease and now < lease.ends_ms and not self._all_tried(main):
             self._schedule(now, lease)  # This attempt has failed, so the next need not wait.

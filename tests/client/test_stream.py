@@ -62,6 +62,7 @@ class Member:
         self.hedged_at = []
         self.waiting = ""
         """The nodes that answer each heartbeat with Waiting."""
+        self.standbys = ""
         self._timers = []
         self._sent_at = []
         self._lease = Lease(lease_ms, lease_ms, lease_ms // 3, failsafe)
@@ -87,6 +88,12 @@ class Member:
     def stream(self, endpoint, on_message, on_end):
         self.opened.append(FakeStream(self, endpoint, on_message, on_end))
         return self.opened[-1]
+
+    def keep_standbys(self):
+        """They are in `standbys`."""
+
+    def is_connected(self, endpoint):
+        return endpoint in self.standbys
 
     def call_later(self, wait_s, callback, *args):
         timer = SimpleNamespace(at=self.now + round(wait_s * 1000), run=lambda: callback(*args))
@@ -161,6 +168,15 @@ def test_the_first_path_that_answers_becomes_the_main_one(create):
     member.opened[1].ack()
     member.heartbeat(2000)
     assert [len(one.received) for one in member.opened] == [1, 1, 2]
+
+
+def test_a_node_that_is_connected_is_tried_first(create):
+    member = create("abcde")
+    member.standbys = "de"
+    member.first.end()
+    member.heartbeat(1000)
+    member.run_until(1900)
+    assert member.tried == "adeb"
 
 
 def test_an_attempt_that_fails_is_followed_by_the_next_at_once(create):

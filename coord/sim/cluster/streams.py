@@ -59,6 +59,12 @@ class SimNodes(ChannelPool):
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return SimStream(self, self._member, endpoint, self._route(endpoint), on_message, on_end)
 
+    def keep_standbys(self) -> None:
+        """Simulated connections need no handshake, and end with their streams."""
+
+    def check_connection(self, endpoint: str) -> None:
+        """No connection outlasts its stream."""
+
     def _route(self, endpoint: str) -> SimNode:
         """A member that has never reached its cluster cannot tell it from another."""
         stored = json.loads(self._member.kernel.files.get(TOKEN) or "{}").get("cluster")
