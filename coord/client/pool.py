@@ -201,10 +201,10 @@ class NodeChannels:
         if isinstance(error, Unavailable | Unauthenticated):
             self._reload_now.set()
             self._test_now.set()
-        if isinstance(error, Unavailable | OutcomeUnknown) and len(self.endpoints) == 1:
-            # Behind a single address, only a new connection can lead to another node.
-            if self.is_connected(endpoint):
-                self.discard(endpoint, self._channels[endpoint])
+        # Behind a single address, only a new connection can lead to another node.
+        single = len(self.endpoints) == 1 and self.is_connected(endpoint)
+        if single and isinstance(error, Unavailable | OutcomeUnknown):
+            self.discard(endpoint, self._channels[endpoint])
         if isinstance(error, Unavailable):
             cause = connection_cause(rpc_error.details() or "")
             if cause and self._logged_causes.get(endpoint) != cause:

@@ -158,6 +158,7 @@ class _MemberPool(ChannelPool):
     ) -> None:
         super().__init__(endpoints, **options)
         self._connection, self._member, self._shared = connection, member, shared
+        self.replacements = set()  # One new connection serves all members, so none has to wait.
 
     async def load_credentials(self, timeout_ms: int) -> None:
         await self._shared.load_credentials(timeout_ms)

@@ -30,6 +30,11 @@ SPARE_IDLE_MS = 10_000
 """An unused spare stream is closed after this time."""
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""
+REPLACEMENTS_MAX = 16
+"""How many members of one process replace their connections to a node at a time. If the node has
+stalled, more would only leave it with handshakes to catch up on."""
+SLOW_LEASES = 2
+"""After a late answer, silence counts as slowness for this many leases, not as a dead path."""
 OVERLOAD_SHARE = 20
 """If a timer is late by the lease divided by this, the member's own process is the slow part."""
 READ_S = 0.01
@@ -48,6 +53,8 @@ class ChannelPool(NodeChannels):
 
     standbys = 2
     """If all members of a failed node began with a TLS handshake, those could outlast a lease."""
+    replacements: set["SessionStream"] = set()  # noqa: RUF012 -- shared by the whole process
+    """Streams that wait for a connection which is to replace a silent one."""
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
@@ -211,6 +218,7 @@ class HedgedStreams:
         self._tried: set[str] = set()
         """The endpoints tried in this round of the search."""
         self._latest_start_ms = 0
+        self._slow_until_ms = MemberMs(0)
         self._roles_mark = 0
         """Identifies the last Roles message received, so that a new node need not resend it."""
         self._lease_ms = 0
@@ -279,6 +287,7 @@ class HedgedStreams:
             self._retry.cancel()
         streams = [path.stream for path in self._paths()]
         self._main, self._spares = None, []
+        self._pool.replacements.difference_update(streams)
         for stream in streams:
             stream.close()
         for stream in streams:
@@ -327,13 +336,21 @@ class HedgedStreams:
         """How much longer to wait before the next attempt."""
         if self._main is None or now >= lease.ends_ms:
             return 0
+        if self._all_tried(self._main) and self._others_are_replacing(self._main.stream.endpoint):
+            return lease.length_ms // OVERLOAD_SHARE
         if self._attempts:
             return late_ms if late_ms > lease.length_ms // OVERLOAD_SHARE else 0
         left_ms = max(0, self._latest_start_ms - now)
-        if self._main.waiting:
+        if self._main.waiting or now < self._slow_until_ms:
             return left_ms
         wait_ms = max(late_ms, int(self._main.stream.responsive_s() * 1000))
         return min(left_ms, wait_ms) if wait_ms > READ_S * 1000 else 0
+
+    def _others_are_replacing(self, endpoint: str) -> bool:
+        streams = [one for one in tuple(self._pool.replacements) if one.endpoint == endpoint]
+        finished = [stream for stream in streams if stream.connected]
+        self._pool.replacements.difference_update(finished)
+        return len(streams) - len(finished) >= REPLACEMENTS_MAX
 
     def _end_search(self) -> None:
         if self._search is not None:
@@ -362,11 +379,15 @@ class HedgedStreams:
         for path in self._paths():
             if path.stream.endpoint == endpoint:
                 path.stream.discard_connection()
-        return self._open_spare(endpoint)
+        path = self._open_spare(endpoint)
+        if endpoint == own:
+            self._pool.replacements.add(path.stream)
+        return path
 
     def _working_path(self, endpoint: str) -> _Path | None:
         paths = (path for path in self._paths() if path.stream.endpoint == endpoint)
-        return next((path for path in paths if path.silent_since_ms is None), None)
+        slow = self._now() < self._slow_until_ms
+        return next((path for path in paths if slow or path.silent_since_ms is None), None)
 
     def _all_tried(self, main: _Path) -> bool:
         return {main.stream.endpoint, *self._tried}.issuperset(self._pool.endpoints)
@@ -405,13 +426,15 @@ class HedgedStreams:
 
     def _close_spare(self, path: _Path) -> None:
         self._spares.remove(path)
+        self._pool.replacements.discard(path.stream)
         if not path.stream.connected:
             path.stream.discard_connection()  # Otherwise gRPC would go on connecting.
         path.stream.close()
 
     def _is_dead(self, path: _Path) -> bool:
-        since_ms = path.silent_since_ms
-        return since_ms is not None and self._now() - since_ms > self._lease_ms // 2
+        now, since_ms = self._now(), path.silent_since_ms
+        silent = since_ms is not None and now - since_ms > self._lease_ms // 2
+        return silent and now >= self._slow_until_ms
 
     def _send_heartbeat(
         self, path: _Path, request: member_pb2.SessionRequest, now: MemberMs
@@ -425,6 +448,7 @@ class HedgedStreams:
 
     def _make_main(self, path: _Path) -> None:
         self._spares.remove(path)
+        self._pool.replacements.discard(path.stream)
         if self._main is not None:
             self._spares.append(self._main)
         self._main, self._returning = path, None
@@ -440,7 +464,9 @@ class HedgedStreams:
         now, path = self._now(), self._path_of(stream)
         if now < self._partition_until_ms or path is None:
             return
-        path.silent_since_ms = None
+        since_ms, path.silent_since_ms = path.silent_since_ms, None
+        if path is self._main and since_ms is not None and now - since_ms > self._lease_ms // 6:
+            self._slow_until_ms = now + SLOW_LEASES * self._lease_ms
         kind = response.WhichOneof("kind")
         if kind == "waiting":
             path.waiting = True
@@ -496,6 +522,8 @@ class HedgedStreams:
             return
         if path is main:
             self._main = None
+            if not stream.connected and any(map(self._pool.is_connected, self._pool.endpoints)):
+                stream.discard_connection()  # Otherwise gRPC would go on connecting.
             if error is not None:
                 self._on_error(self._pool.endpoints.cluster.verdict(now) or error)
             self._replace_main()

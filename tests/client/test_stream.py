@@ -8,7 +8,7 @@ from coord.api.v1 import member_pb2
 from coord.client import stream
 from coord.client.endpoints import PREFERRED_RETRY_MS, Endpoints
 from coord.client.hedging import EXPIRED_PAUSE_MS, Lease
-from coord.client.stream import SPARE_IDLE_MS, HedgedStreams
+from coord.client.stream import REPLACEMENTS_MAX, SPARE_IDLE_MS, HedgedStreams
 from tests.client.test_endpoints import FixedRandom
 
 Response = member_pb2.SessionResponse
@@ -63,6 +63,7 @@ class Member:
         self.waiting = ""
         """The nodes that answer each heartbeat with Waiting."""
         self.standbys = ""
+        self.replacements = set()
         self._timers = []
         self._sent_at = []
         self._lease = Lease(lease_ms, lease_ms, lease_ms // 3, failsafe)
@@ -179,6 +180,30 @@ def test_a_node_that_is_connected_is_tried_first(create):
     assert member.tried == "adeb"
 
 
+def test_few_members_of_a_process_wait_for_a_new_connection_to_one_node(create):
+    member = create("a")
+    member.replacements |= {FakeStream(member, "a", None, None) for _ in range(REPLACEMENTS_MAX)}
+    for other in member.replacements:
+        other.connected = False
+    member.heartbeat(1000)
+    member.run_until(2000)
+    assert member.tried == "a"
+    other.connected = True
+    member.run_until(2200)
+    assert member.tried == "aa"
+
+
+def test_after_a_late_answer_silence_costs_no_further_handshake(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.run_until(2200)
+    member.first.ack()
+    member.heartbeat()
+    member.run_until(3999)
+    assert (member.tried, len(member.hedged_at)) == ("abc", 5)
+    assert not any(one.discarded for one in member.opened)
+
+
 def test_an_attempt_that_fails_is_followed_by_the_next_at_once(create):
     member = create("abc")
     member.heartbeat(1000)
@@ -237,14 +262,13 @@ def test_an_ack_of_an_older_heartbeat_does_not_end_the_wait_for_the_newer(create
     assert member.hedged_at == [2500]
 
 
-def test_after_its_lease_a_member_searches_slowly_and_gives_up_unfinished_handshakes(create):
+def test_after_its_lease_a_member_searches_slowly_and_gives_up_silent_streams(create):
     member = create("abc")
     member.heartbeat(1000)
     member.run_until(2999)
-    member.opened[1].connected = False
     member.run_until(3000 + 2 * EXPIRED_PAUSE_MS)
     assert member.hedged_at[3:] == [3000 + EXPIRED_PAUSE_MS, 3000 + 2 * EXPIRED_PAUSE_MS]
-    assert member.opened[1].closed
+    assert [one.closed for one in member.opened[:4]] == [False, True, True, True]
     assert member.tried[4:] == "bc"
 
 

@@ -45,6 +45,9 @@ OPEN_TIMEOUT_MS: Final = 10_000
 FLUSH_S: Final = 1.0
 BYTES_PER_SESSION: Final = 256
 """A large message is not queued if it has at most this much per live session of its stream."""
+BACKLOG_MAX: Final = 8
+"""After a stall, each stream holds a few heartbeats, and the Open that follows them is urgent. So a
+stream may send this many single excess heartbeats without waiting. Each renewal restores one."""
 COMMAND_BYTES: Final = 2048
 """A longer request counts as several against `Admission.member_commands`."""
 
@@ -56,6 +59,7 @@ class _Tasks:
     all: set[asyncio.Task[None]] = field(default_factory=set)
     urgent: set[asyncio.Task[None]] = field(default_factory=set)
     """Releases and closes."""
+    backlog_left: int = BACKLOG_MAX
 
 
 class MemberService(member_pb2_grpc.MemberServiceServicer):
@@ -227,7 +231,13 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             outbox.allow_waiting()
         renewals, excess = self._renewals.split(request.beats.beats[:])
         await self._submit_heartbeats(renewals, outbox)
-        if excess is not None and queue_excess:
+        tasks = self._streams[outbox]
+        if excess is None:
+            tasks.backlog_left = min(BACKLOG_MAX, tasks.backlog_left + 1)
+        elif count == 1 and tasks.backlog_left:
+            tasks.backlog_left -= 1
+            await self._submit_heartbeats(excess, outbox)
+        elif queue_excess:
             # Charged to the stream, so that it delays no other stream of the same identity.
             spent_s = clock.engine_s() - started_s
             await share.run(id(outbox), self._submit_heartbeats(excess, outbox), wait_s=None)

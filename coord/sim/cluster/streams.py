@@ -46,6 +46,7 @@ class SimNodes(ChannelPool):
         self, member: StreamOwner, nodes: Sequence[SimNode], directory: NodeDirectory
     ) -> None:
         self._member = member
+        self.replacements = set()
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
         super().__init__(
             list(self._by_name),
