@@ -35,6 +35,9 @@ Options: TypeAlias = Mapping[str, int | str]
 
 CONNECT_TIMEOUT_S = 2.0
 """Includes the TLS handshake, which is slow across regions or on a busy host."""
+PATIENT_CONNECT: Options = {"grpc.min_reconnect_backoff_ms": round(CONNECT_TIMEOUT_S * 1000)}
+"""Despite its name, this option is the timeout for connecting: 20 s by default. A shorter one than
+this suits only a client without TLS that tries one node at a time."""
 OPTIONS: Options = {
     # Detects a stopped or unreachable node after two seconds; gRPC's default takes far longer. gRPC
     # pings at most once a second. With a shorter timeout, a busy node would lose all of its clients
@@ -45,8 +48,7 @@ OPTIONS: Options = {
     "grpc.keepalive_permit_without_calls": 1,
     "grpc.http2.max_pings_without_data": 0,
     "grpc.initial_reconnect_backoff_ms": 100,
-    # Despite its name, this is the timeout for connecting: 20 s by default.
-    "grpc.min_reconnect_backoff_ms": round(CONNECT_TIMEOUT_S * 1000),
+    "grpc.min_reconnect_backoff_ms": 300,
     "grpc.max_reconnect_backoff_ms": 500,
     # gRPC resolves a name again when a connection fails, but by default only every 30 s.
     "grpc.dns_min_time_between_resolutions_ms": 500,
@@ -58,6 +60,7 @@ OPTIONS: Options = {
 """For every connection to a node or to another member."""
 MEMBER_OPTIONS: Options = {
     **OPTIONS,
+    **PATIENT_CONNECT,
     # Unanswered heartbeats make a member try other paths, so pings only free dead connections. A
     # node that stalls for some seconds must not have to repeat all handshakes afterwards.
     "grpc.keepalive_time_ms": 10_000,
@@ -163,7 +166,8 @@ def open_channel(
     # gRPC shares one connection between channels with equal options.
     connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
     defaults = [proxy_option(), ("coord.connection", connection)]
-    arguments = list({**dict(defaults), **options}.items())
+    patience = {} if credentials is None else PATIENT_CONNECT
+    arguments = list({**dict(defaults), **options, **patience}.items())
     if credentials is None:
         return grpc.aio.insecure_channel(endpoint, options=arguments)
     return grpc.aio.secure_channel(endpoint, credentials, options=arguments)

@@ -138,7 +138,7 @@ class SessionStream:
         error: CoordError | None = None
         checked = None
         try:
-            while (response := await call.read()) is not grpc.aio.EOF:
+            while isinstance(response := await call.read(), member_pb2.SessionResponse):
                 header = response.header
                 # The client may have moved to another cluster since the stream was opened.
                 clusters = (header.cluster_id, header.cluster_uid, self._pool.cluster.identity)

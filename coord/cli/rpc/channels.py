@@ -7,7 +7,13 @@ from collections.abc import AsyncGenerator, Sequence
 import grpc
 
 from coord.client.causes import DNS_FAILURE, connection_cause
-from coord.client.channel import CONNECT_TIMEOUT_S, NEW_CONNECTION, OPTIONS, open_channel
+from coord.client.channel import (
+    CONNECT_TIMEOUT_S,
+    NEW_CONNECTION,
+    OPTIONS,
+    PATIENT_CONNECT,
+    open_channel,
+)
 
 REPLY_BYTES_MAX = 1 << 30
 """A backup holds the whole state."""
@@ -27,7 +33,11 @@ class ChannelPool:
         self.endpoints = tuple(endpoints)
         self._credentials = credentials
         self._channels: dict[str, grpc.aio.Channel] = {}
-        self._options = {**OPTIONS, "grpc.max_receive_message_length": REPLY_BYTES_MAX}
+        self._options = {
+            **OPTIONS,
+            **PATIENT_CONNECT,
+            "grpc.max_receive_message_length": REPLY_BYTES_MAX,
+        }
 
     async def connect_all(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
         """Yield every endpoint once, fastest first. Close the generator (`aclosing`) after use."""
