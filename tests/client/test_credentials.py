@@ -80,14 +80,14 @@ async def test_a_renewal_does_not_interrupt_a_watch(tmp_path, monkeypatch):
     ):
         async with aclosing(client.watch()) as changes:
             await anext(changes)
-            (stream,) = client._pool._streams
+            (channel,) = client._pool._streams
             certs.renew(tmp_path / "certs", "service")
             async with asyncio.timeout(20):
                 while not client._pool._retired:
                     await client.primary("g")
             env.node.create("later")
             assert (await anext(changes)).group == "later"
-            assert not stream.done()
+            assert client._pool._streams == [channel]
         await eventually(lambda: not client._pool._retired)
 
 

@@ -59,7 +59,7 @@ class _Tasks:
     all: set[asyncio.Task[None]] = field(default_factory=set)
     urgent: set[asyncio.Task[None]] = field(default_factory=set)
     """Releases and closes."""
-    backlog_left: int = BACKLOG_MAX
+    backlog: int = 0
 
 
 class MemberService(member_pb2_grpc.MemberServiceServicer):
@@ -233,9 +233,9 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         await self._submit_heartbeats(renewals, outbox)
         tasks = self._streams[outbox]
         if excess is None:
-            tasks.backlog_left = min(BACKLOG_MAX, tasks.backlog_left + 1)
-        elif count == 1 and tasks.backlog_left:
-            tasks.backlog_left -= 1
+            tasks.backlog = max(0, tasks.backlog - 1)
+        elif count == 1 and tasks.backlog < BACKLOG_MAX:
+            tasks.backlog += 1
             await self._submit_heartbeats(excess, outbox)
         elif queue_excess:
             # Charged to the stream, so that it delays no other stream of the same identity.

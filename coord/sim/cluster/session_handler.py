@@ -41,6 +41,7 @@ class SessionHandler(MemberStream):
         self._expected: set[SessionId] = set()
         self._received: dict[SessionId, int] = {}
         """The newest heartbeat that came over this stream. Later ones are not acknowledged here."""
+        self.late = self.has_acknowledged = False
 
     # ---- requests ----
 
@@ -77,6 +78,7 @@ class SessionHandler(MemberStream):
                 state.sessions[state.handles[session]]
             ):
                 self._send(Response(release_requested=release_request))
+        self.late = True
         self._received[session] = max(heartbeat.sequence, self._received.get(session, 0))
         self._node.replica.heartbeat(
             session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
@@ -143,6 +145,7 @@ class SessionHandler(MemberStream):
         for session, sequence in acks:
             self._on_ack(session, sequence)
             if sequence <= self._received.get(session, -1):
+                self.late, self.has_acknowledged = sequence < self._received[session], True
                 response = Response()
                 response.acks.acks.add(session_id=session, sequence=sequence)
                 self._send(response)

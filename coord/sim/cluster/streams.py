@@ -16,6 +16,7 @@ from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.client.survey import TIMEOUT_S
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
+from coord.node.progress import CHECK_MS, ISOLATED_CHECKS, LATE_CHECKS
 from coord.sim.cluster.links import LinksOwner, SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
@@ -157,7 +158,9 @@ class SimStream(SessionStream):
         self._on_end = on_end
         self._loop = current()
         self._node = node
+        self._member = member
         self._open = True
+        self._checking = False
         self._knows_failsafe = member.knows_failsafe
         self._up = _Pipe(member, member.host, node.name, self._fail)
         self._down = _Pipe(member, node.name, member.host, self._fail)
@@ -203,6 +206,28 @@ class SimStream(SessionStream):
                 self._down.send(partial(self._loop.call_soon, self._refused))
         else:
             handler.handle(request)
+            if request.HasField("beats") and not self._checking:
+                self._check_later(0, self._node.replica.state.applied, request.beats.accept_waiting)
+
+    def _check_later(self, idle_checks: int, applied: int, report: bool) -> None:
+        """A model of `server.monitoring.stalls`. A node ends the streams that it has served when it
+        applies nothing for as long as an isolated one waits, whatever its peers report."""
+
+        def check() -> None:
+            self._checking = False
+            if not (self._open and self._handler and self._node.running and self._handler.late):
+                return
+            if self._node.replica.state.applied != applied:
+                return
+            if report:
+                self._respond(member_pb2.SessionResponse(waiting=member_pb2.Waiting()))
+            if idle_checks + checks < ISOLATED_CHECKS:
+                self._check_later(idle_checks + checks, applied, report)
+            elif self._handler.has_acknowledged:
+                self._reset()
+
+        self._checking, checks = True, LATE_CHECKS + 1
+        self._member.world.after(checks * CHECK_MS * MS * self._member.time_scale, check)
 
     def _respond(self, response: member_pb2.SessionResponse) -> None:
         settings = self._node.replica.state.settings

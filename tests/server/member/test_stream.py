@@ -220,7 +220,19 @@ async def test_a_heartbeat_reaches_the_node_whole_and_the_last_is_timed(server, 
     assert server.acks.mock_calls == [call.sample(ids[2], 4)]
 
 
-async def test_heartbeats_that_no_lease_needs_are_charged_to_their_stream(server, stream):
+async def test_a_few_queued_heartbeats_do_not_wait_for_the_excess_share(server, stream):
+    session = await server.open()
+    for sequence in range(1 + module.BACKLOG_MAX):
+        await stream.beat(session.id, sequence=sequence)
+    assert server.admission.excess.keys == []
+    await stream.beat(session.id, sequence=100)
+    assert len(server.admission.excess.keys) == 1
+
+
+async def test_heartbeats_that_no_lease_needs_are_charged_to_their_stream(
+    server, stream, monkeypatch
+):
+    monkeypatch.setattr(module, "BACKLOG_MAX", 0)
     session, excess = await server.open(), server.admission.excess
     await stream.beat(session.id)
     assert excess.keys == []
@@ -238,6 +250,7 @@ async def test_a_large_message_is_queued_and_counts_while_it_is_handled(
 ):
     session, admission = await server.open(), server.admission
     admission.buffers = Mock()
+    monkeypatch.setattr(module, "BACKLOG_MAX", 0)
     await stream.beat(session.id)
     size = pb.SessionRequest(
         beats={"beats": [{"session_id": session.id, "sequence": 1}]}

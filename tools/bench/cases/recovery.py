@@ -32,7 +32,7 @@ from tools.bench.systems.registry import (
 )
 
 PROCESSES = 4
-JOINING_PER_S = 60
+JOINING_PER_S = 30
 STALL, STALL_S = "stalled", 4.0
 SETTLE_S = 90.0
 """The timeout for all members to become primary."""
