@@ -113,7 +113,12 @@ class Replicator:
         self._expect_replies()
         self._invite_successor()
         self.elections.before_tick()
+        led = self.core.is_leader()
         self.core.tick()
+        if led and not self.core.is_leader():
+            # It has lost its majority. Followers that still hear it need not wait for a timeout.
+            for peer in self.membership.voters:
+                self._send(peer, invitation=peer_pb2.Invitation())
         self.elections.after_tick()
         for peer in self._replied:
             if self.core.is_leader() and self.core.is_connected(peer):

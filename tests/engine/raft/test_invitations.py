@@ -88,3 +88,11 @@ def test_an_invited_follower_campaigns_only_after_quick_pre_votes(inviter, reply
         reply = VoteReply(pre=True, granted=True, sequence=message.vote_request.sequence)
         node.deliver("n2", 4, vote_reply=reply)
     assert node.engine.status().raft_term == term
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_leader_that_steps_down_spares_its_followers_the_timeout(seed):
+    cluster, deaf = settled(seed)
+    for (_, receiver), link in cluster.links.items():
+        link.cut = receiver == deaf
+    cluster.until(lambda: cluster.leader() not in (None, deaf), limit_s=0.3)
