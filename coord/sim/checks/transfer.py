@@ -22,6 +22,8 @@ TRANSFER_S = (1.5, 4)
 SLOWDOWN_MAX = 4
 """A transfer may leave most of the bandwidth to other messages."""
 BREAK_EVERY_S = 1.2
+CONNECT_S = 0.4
+POLL_MS = 50
 ELECTIONS = 10
 """The time allowed for connecting, electing and catching up, in election timeouts."""
 PADDING_TAG = b"\xfa\x7f"
@@ -48,25 +50,39 @@ def check_transfer(sim: FaultContext, phase: MinorityPhase) -> None:
             sim.network.path_delays_ms[one.name, other.name] = delay_ms
     allowed_us = SLOWDOWN_MAX * transfer_s * SECOND
     allowed_us += ELECTIONS * sim.options.engine.election_max_ms * MS
-    step = phase.step
-    if rng.happens(0.5):
-        down = [node for node in others if node is not sim.leader()][: (len(others) // 2)]
-        sim.trace(f"the majority depends on {follower.name}")
-        for node in down:
-            node.crash(power=False)
-
-        def step() -> None:
-            sim.world.run_until(sim.world.now_us + int(100 * MS * scale), sim.checker.violations)
-
-    if rng.happens(0.4):
+    is_needed, breaks = rng.happens(0.5), rng.happens(0.4)
+    if breaks:
         allowed_us *= 2
         _break_links_repeatedly(sim, follower)
     index = sim.checker.last_applied
     follower.start()
+    step = phase.step
+    if is_needed:
+        _wait(sim, phase, step, CONNECT_S * max(1, scale) * SECOND, lambda: False)
+        step = _depend_on(sim, phase, follower, steady=not (breaks or sim.options.reorder_rate))
     if not _wait(sim, phase, step, allowed_us, lambda: follower.replica.state.applied > index):
         phase.failures.append(
             f"{follower.name} {trouble}, and has not caught up after {allowed_us / SECOND:.1f} s"
         )
+
+
+def _depend_on(
+    sim: FaultContext, phase: MinorityPhase, follower: SimNode, *, steady: bool
+) -> Callable[[], None]:
+    """Stops so many nodes that the majority needs the follower. Returns a replacement for
+    `phase.step`, because no lease can be renewed now. On `steady` links the leader must stay."""
+    leader, nodes = sim.leader(), voters(sim)
+    sim.trace(f"the majority depends on {follower.name}")
+    for node in [node for node in nodes if node not in (leader, follower)][: (len(nodes) - 1) // 2]:
+        node.crash(power=False)
+
+    def step() -> None:
+        until_us = sim.world.now_us + int(POLL_MS * MS * sim.options.time_scale)
+        sim.world.run_until(until_us, sim.checker.violations)
+        if steady and sim.leader() is not leader:
+            phase.failures.append(f"the snapshot for {follower.name} has deposed the leader")
+
+    return step
 
 
 def _compact_logs(sim: FaultContext, phase: MinorityPhase, nodes: list[SimNode], size: int) -> bool:

@@ -8,7 +8,7 @@ from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import GroupOptions, Options, draw_brief_outages, draw_options, node_names
 from coord.sim.patches import Patches
-from coord.sim.runner import dense_failsafe_options
+from coord.sim.runner import dense_failsafe_options, minority_options
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,11 +53,16 @@ class Mutant:
     failsafe: bool = False
     """Use a `DirectedRun`. Of the fields above, `faults`, `rapid_faults`, `drift_ppm`, `agents` and
     `nodes` apply."""
+    troubles: tuple[str, ...] = ()
+    slow_transfer: bool = False
+    """With either, use a run of a `--minority` campaign that has only these. `nodes` applies."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
         if self.failsafe:
             return self._failsafe_options(seed)
+        if self.troubles or self.slow_transfer:
+            return self._minority_options(seed)
         rng = SimRandomSource(f"{seed}/options")
         if self.brief_outages:
             options = draw_brief_outages(1.0, rng)
@@ -93,6 +98,16 @@ class Mutant:
             fault_scale=(0.05 if self.rapid_faults else self.fault_scale) * options.time_scale,
             duration_s=60 * options.time_scale,
             snapshot_every=10 if self.short_log else 30,
+        )
+
+    def _minority_options(self, seed: str) -> Options:
+        options = minority_options(seed)
+        return replace(
+            options,
+            nodes=node_names(self.nodes or 3),
+            troubles=self.troubles or ("crashed",),
+            minority_leases=6 if self.troubles else 0.01,
+            slow_transfer=self.slow_transfer,
         )
 
     def _failsafe_options(self, seed: str) -> Options:

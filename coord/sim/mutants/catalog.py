@@ -20,6 +20,7 @@ from coord.sim.mutants.clocks import CLOCK_MUTANTS
 from coord.sim.mutants.clusters import CLUSTER_MUTANTS
 from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.mutants.host import HOST_MUTANTS
+from coord.sim.mutants.minority import MINORITY_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
 from coord.sim.mutants.settings import SETTINGS_MUTANTS
 from coord.sim.mutants.wall_clocks import WALL_CLOCK_MUTANTS
@@ -335,6 +336,7 @@ MUTANTS = (
     *FAILSAFE_MUTANTS,
     *CLOCK_MUTANTS,
     *WALL_CLOCK_MUTANTS,
+    *MINORITY_MUTANTS,
 )
 
 
