@@ -1,4 +1,4 @@
-"""Members and real nodes, when some paths between them fail silently."""
+"""Members and nodes, when some paths between them fail silently."""
 
 import asyncio
 import signal
@@ -12,6 +12,7 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import dial
 from coord.daemon.local import LOOPBACK, LocalCluster
 from coord.system import SystemRandomSource
+from tests.client.fake_cluster import FakeCluster
 
 SETTINGS = '[[group]]\nname = "g"\nlease = "4s"\n'
 
@@ -51,21 +52,29 @@ async def behind(gateways):
             server.close()
 
 
-@pytest.mark.parametrize(
-    "fates", [["dropped"], ["dead", "dead", "dead", "working", "working"]], ids=["single", "five"]
-)
-async def test_a_primary_finds_the_working_path(tmp_path, fates):
+async def test_a_primary_replaces_a_dropped_connection_to_its_only_address(tmp_path):
     async with LocalCluster(tmp_path, nodes=1, settings=SETTINGS) as cluster:
-        gateways = [Gateway(cluster.endpoints[0]) for _ in fates]
+        gateway = Gateway(cluster.endpoints[0])
         async with (
-            behind(gateways) as endpoints,
-            coord.Member("g", "a", endpoints=endpoints, discover=False, rng=InOrder()) as member,
+            behind([gateway]) as endpoints,
+            coord.Member("g", "a", endpoints=endpoints, discover=False) as member,
         ):
             term = (await member.until_primary()).term
-            for gateway, fate in zip(gateways, fates, strict=True):
-                gateway.forgotten = {"dropped": gateway.accepted, "dead": 1000, "working": 0}[fate]
+            gateway.forgotten = gateway.accepted
             await asyncio.sleep(member.lease_left_ms() / 1000 + 0.5)
             assert member.term() == term
+
+
+async def test_a_primary_keeps_its_term_when_three_of_seven_nodes_hang():
+    async with (
+        FakeCluster(nodes=7, lease_ms=3000, heartbeat_ms=1000) as cluster,
+        coord.Member("payments", "a", endpoints=cluster.endpoints, rng=InOrder()) as member,
+    ):
+        term = (await member.until_primary()).term
+        for node in cluster.nodes[:3]:
+            node.unresponsive = True
+        await asyncio.sleep(member.lease_left_ms() / 1000 + 0.5)
+        assert member.term() == term
 
 
 async def test_an_isolated_node_says_that_it_waits_and_ends_its_streams_once(tmp_path):
