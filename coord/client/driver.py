@@ -453,8 +453,9 @@ class SessionDriver:
         self._tick_timer = None if at is None else DeadlineTimer(self._pool.clock, at, self._tick)
 
     def _tick(self) -> None:
-        self._tick_timer = None
-        self._run_actions(self._tracker.tick(self._now()))
+        self._tick_timer, now = None, self._now()
+        self._tracker.wall_offset_ms = self._pool.clock.wall_ms() - int(now)
+        self._run_actions(self._tracker.tick(now))
 
     def _stopped(self, grant: Grant) -> None:
         self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))

@@ -32,6 +32,7 @@ from itertools import islice
 from math import inf
 from typing import TypeAlias
 
+from coord.client.cadence import heartbeat_wait_ms
 from coord.client.failsafe.tracker import (
     FailsafeAction,
     FailsafeTracker,
@@ -231,12 +232,14 @@ class LeaseTracker:
         self.release_timeout_ms = STOP_TIMEOUT_MS
         """How long work may take to stop before heartbeats cease, so that a stuck member does not
         keep the slot: the group's setting, as last reported."""
+        self.wall_offset_ms: int | None = None
+        """How far the wall clock is ahead of the member's. It only aligns heartbeats."""
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
         self._sequence = 0
         self._sent: dict[int, _SentHeartbeat] = {}
         self._sending = False
-        self._heartbeat_at = MemberMs(0)
+        self._heartbeat_at = self._last_heartbeat_at = MemberMs(0)
         self._confirmed_at = MemberMs(-URGENT_MS)
         self._repeat_at = MemberMs(0)
         self._opened_at = MemberMs(0)
@@ -452,8 +455,7 @@ class LeaseTracker:
 
     def expedite_heartbeat(self, now: MemberMs) -> list[Action]:
         """Sends the next heartbeat early, but at least URGENT_MS after the previous one."""
-        last = self._heartbeat_at - self.heartbeat_ms
-        self._heartbeat_at = min(self._heartbeat_at, max(now, last + URGENT_MS))
+        self._heartbeat_at = min(self._heartbeat_at, max(now, self._last_heartbeat_at + URGENT_MS))
         return self.tick(now)
 
     def listening(self, now: MemberMs, listener: Listener) -> list[Action]:
@@ -570,7 +572,10 @@ class LeaseTracker:
         actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
         if hedge:
             return actions
-        self._heartbeat_at = now + self.heartbeat_ms
+        self._last_heartbeat_at, wait_ms = now, self.heartbeat_ms
+        if self.wall_offset_ms is not None:
+            wait_ms = heartbeat_wait_ms(int(now) + self.wall_offset_ms, wait_ms)
+        self._heartbeat_at = now + wait_ms
         # Only the next Roles message confirms a Released, so resend it each interval until then.
         if now >= self._repeat_at:
             self._repeat_at = self._heartbeat_at

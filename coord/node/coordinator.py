@@ -398,8 +398,7 @@ class Coordinator:
 
     @property
     def leading(self) -> bool:
-        status = self.status()
-        return status.role is RaftRole.LEADER and self._replica.leader.phase is Phase.ACTIVE
+        return self._replica.leader.phase is Phase.ACTIVE and self.status().role is RaftRole.LEADER
 
     def status(self) -> EngineStatus:
         return self._engine.status() if self._started else NOT_STARTED

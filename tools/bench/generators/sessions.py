@@ -76,6 +76,10 @@ class Connection:
         """The pause after this many connections in a row ended without a renewal."""
         raise NotImplementedError
 
+    def next_heartbeat_s(self, due_s: float) -> float:
+        """When the heartbeat after the one of `due_s` is due."""
+        return due_s + self.stats.lease_s / 3
+
     def start(self, addresses: Sequence[str]) -> None:
         """Keeps a connection to one of these nodes, starting with the first."""
         self.addresses = addresses
@@ -136,7 +140,7 @@ class Connection:
                 sys.exit(f"the load generator failed: {error!r}")
         if not self.all_lost:
             self.send_heartbeats()
-            due_s += self.stats.lease_s / 3
+            due_s = self.next_heartbeat_s(due_s)
             self.loop.call_later(due_s - time.monotonic(), self._tick, due_s)
 
 

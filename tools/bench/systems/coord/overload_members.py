@@ -24,6 +24,7 @@ import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client import hedging
+from coord.client.cadence import heartbeat_wait_ms
 from coord.client.endpoints import BACKOFF_MS
 from coord.client.stream import READ_S, SPARE_IDLE_MS, UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
@@ -202,7 +203,8 @@ class Member:
         self._check_lease()
         if self._session:
             self._send_heartbeat(self._main)
-            self._loop.call_later(self._heartbeat_s, self._tick)
+            wait_ms = heartbeat_wait_ms(int(1000 * time.time()), round(1000 * self._heartbeat_s))
+            self._loop.call_later(wait_ms / 1000, self._tick)
 
     def _send_heartbeat(self, stream: Stream | None) -> None:
         if stream is None:

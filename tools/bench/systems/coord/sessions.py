@@ -1,8 +1,9 @@
 """Members of coord that only send heartbeats, one or several on each connection.
 
-As in the SDK, a lease runs from when its heartbeat was sent, a broken stream is resumed on the next
-node, and a second node is asked when the first is silent for half an interval, or for up to a whole
-one if it has said that it is waiting or this process is late. It tries no third path.
+As in the SDK, heartbeats are sent at round times, a lease runs from when its heartbeat was sent, a
+broken stream is resumed on the next node, and a second node is asked when the first is silent for
+half an interval, or for up to a whole one if it has said that it is waiting or this process is
+late. It tries no third path.
 
 For the arguments, see `generators.sessions.run_members`.
 """
@@ -19,6 +20,7 @@ import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2
+from coord.client.cadence import heartbeat_wait_ms
 from coord.client.endpoints import BACKOFF_MS
 from coord.client.stream import READ_S
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
@@ -51,6 +53,10 @@ class Stream(Connection):
         # Each node is tried once before the first wait.
         rounds = min(failures // len(self.addresses), len(BACKOFF_MS))
         return (0, *BACKOFF_MS)[rounds] * random.uniform(0.5, 1.5) / 1000
+
+    def next_heartbeat_s(self, due_s: float) -> float:
+        interval_ms = int(1000 * self.stats.lease_s) // 3
+        return time.monotonic() + heartbeat_wait_ms(int(1000 * time.time()), interval_ms) / 1000
 
     async def serve(self, address: str) -> None:
         unsent: Unsent = asyncio.Queue(5 * len(self.numbers))

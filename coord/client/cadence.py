@@ -1,0 +1,19 @@
+"""Decides when a member sends its next heartbeat. Does no I/O.
+
+Most of what a heartbeat costs a node is waking up for it. So members send theirs up to a tenth of
+the interval early, at round times of the wall clock, and those of different hosts arrive together.
+A wrong wall clock only loses that saving.
+"""
+
+STEPS_MIN = 10
+STEP_MAX_MS = 100
+"""With a longer step, too many heartbeats would arrive at once."""
+ROUNDING_MS = 2
+"""Two clocks that are read in whole ms may disagree by this much about a round time."""
+
+
+def heartbeat_wait_ms(sent_wall_ms: int, interval_ms: int) -> int:
+    """The time from one heartbeat to the next: at most `interval_ms`."""
+    step_ms = max(1, min(interval_ms // STEPS_MIN, STEP_MAX_MS))
+    early_ms = (sent_wall_ms + interval_ms + ROUNDING_MS) % step_ms - ROUNDING_MS
+    return interval_ms - max(0, early_ms)
