@@ -407,13 +407,10 @@ class Coordinator:
         return self._engine.log_tail(self.state.applied)
 
     def header(self) -> Header:
-        leadership = self._engine.leadership()
+        leadership, replica = self._engine.leadership(), self._replica
+        state, term = replica.state, leadership.raft_term
         return Header(
-            cluster_id=self.state.settings.cluster_id,
-            node=self.name,
-            applied_index=self.state.applied,
-            raft_term=leadership.raft_term,
-            leader=leadership.leader,
+            state.settings.cluster_id, replica.name, state.applied, term, leadership.leader
         )
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
@@ -426,6 +423,9 @@ class Coordinator:
         return list(self._waiting.values())
 
     def check_progress(self) -> None:
+        if self.state.applied != self.progress.applied:  # Then no peer's report matters.
+            self.progress.check(self.state.applied, (), peers_needed=0, sync_ms=0)
+            return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
         peers = [
             PeerProgress(report.applied_index, ages_ms[name], name in voters)

@@ -41,7 +41,7 @@ class Progress:
         self.isolated = False
         """This node applies nothing and hears from no majority. It cannot tell whether the others
         have one."""
-        self._applied = 0
+        self.applied = 0
         self._idle_checks = 0
         self._behind_checks = 0
 
@@ -56,8 +56,8 @@ class Progress:
         """Call this every CHECK_MS. `peers_needed`: the other voters that a majority takes.
         `sync_ms`: the last disk sync. A node that is slow but steady must keep its clients, which
         may reach no other."""
-        if applied != self._applied:
-            self._applied, self._idle_checks, self._behind_checks = applied, 0, 0
+        if applied != self.applied:
+            self.applied, self._idle_checks, self._behind_checks = applied, 0, 0
         else:
             self._idle_checks += 1
         recent = [peer for peer in peers if peer.age_ms < ISOLATED_CHECKS * CHECK_MS]

@@ -89,7 +89,8 @@ class Outbox:
         self._waiting_max = waiting_max
         self._on_overflow = on_overflow
         self._on_closed = on_closed
-        self._ready = asyncio.Event()
+        self._ready: asyncio.Future[None] | None = None
+        """What the writer waits for while nothing is queued. An Event costs twice as much."""
         self._writing = False
         self._finishing = False
         self._lifecycle: deque[Response] = deque()
@@ -229,19 +230,21 @@ class Outbox:
     # ---- writing ----
 
     def _wake(self) -> None:
-        self._ready.set()
+        if self._ready is not None and not self._ready.done():
+            self._ready.set_result(None)
 
     async def write_all(self, write: Callable[[bytes], Awaitable[None]]) -> None:
         """Writes messages one at a time, until `finish` was called and none is left."""
+        create_future = asyncio.get_running_loop().create_future
         while True:
-            self._ready.clear()
             while (response := self.take()) is not None:
                 self._writing = True
                 await write(response.SerializeToString())
                 self._writing = False
             if self._finishing:
                 return
-            await self._ready.wait()
+            self._ready = create_future()
+            await self._ready
 
     def finish(self) -> None:
         self._finishing = True

@@ -223,13 +223,15 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         request = parse(member_pb2.SessionRequest, raw)
         if not request.HasField("beats"):
             return request
-        if (count := len(request.beats.beats)) > SESSIONS_MAX:
+        message = request.beats
+        beats = message.beats
+        if (count := len(beats)) > SESSIONS_MAX:
             raise TooMuch(
                 f"{count} heartbeats in one message; at most {SESSIONS_MAX}", limit=SESSIONS_MAX
             )
-        if request.beats.accept_waiting:
+        if message.accept_waiting:
             outbox.allow_waiting()
-        renewals, excess = self._renewals.split(request.beats.beats[:])
+        renewals, excess = self._renewals.split(beats[:])
         await self._submit_heartbeats(renewals, outbox)
         tasks = self._streams[outbox]
         if excess is None:
@@ -302,7 +304,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             # A hedged heartbeat can arrive after the next one, and only the higher is committed.
             unacked[session] = max(sequence, unacked.get(session, 0))
         if beats:
-            self._acks.sample(SessionId(beats[-1].session_id), beats[-1].sequence)
+            self._acks.sample(session, sequence)
 
     def _attach(self, session: SessionId, outbox: Outbox, mark: int) -> None:
         """Resumes a session on this stream and resends what the member may have missed.
