@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import threading
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
@@ -43,7 +44,7 @@ class Registration:
         self.promise_ms = 0
         """The length of a failsafe promise that may not have ended, from this process or an earlier
         one. A restored cluster may not know that the member has to wait for it."""
-        self._save_timeout_s = SAVE_TIMEOUT_S
+        self._has_stopped = False
         open_request.resume_token = b""
 
     @property
@@ -121,7 +122,7 @@ class Registration:
         """No process will use this failsafe certificate again. That stays true, so any copy of the
         state file may report it, at any time."""
         self._add_stopped(fingerprint(certificate))
-        self._save_timeout_s = STOP_SAVE_TIMEOUT_S
+        self._has_stopped = True
         self._save()
 
     def _add_stopped(self, stopped: str) -> None:
@@ -131,7 +132,8 @@ class Registration:
     async def wait_saved(self) -> None:
         """Waits briefly for the state file to be up to date."""
         if self._saving is not None:
-            await asyncio.wait({self._saving}, timeout=self._save_timeout_s)
+            timeout_s = STOP_SAVE_TIMEOUT_S if self._has_stopped else SAVE_TIMEOUT_S
+            await asyncio.wait({self._saving}, timeout=timeout_s)
 
     def _save(self) -> None:
         """Writes in a thread: a slow disk must not delay heartbeats or any member's demotion."""
@@ -144,9 +146,18 @@ class Registration:
         while stored != (latest := self._encode()):
             stored = latest
             try:
-                await asyncio.to_thread(self._write, path, stored)
+                await self._store(path, stored)
             except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
                 log.warning("the member's state file cannot be written: %s", error)
+
+    async def _store(self, path: Path, text: str) -> None:
+        try:
+            await asyncio.to_thread(self._write, path, text)
+        except RuntimeError:
+            if not self._has_stopped or threading.main_thread().is_alive():
+                raise
+            # Thread pools refuse work once the interpreter exits, as in an `atexit` handler.
+            self._write(path, text)
 
     def _encode(self) -> str:
         """Empty if there is nothing to keep."""
