@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import socket
 import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -11,6 +12,8 @@ import pytest
 
 import coord
 from coord.agent.witness import pending
+from coord.agent.witness.registry import MonitoredMember
+from coord.agent.witness.reporter import Reporter
 from coord.client.failsafe import incarnation
 from coord.daemon.local import LocalCluster, spawn
 from tests.agent.conftest import TIMEOUT_S, AgentGroup, eventually
@@ -18,6 +21,16 @@ from tests.cluster.test_failsafe import SERVICE, group, read_group, until_ready
 
 NAME = f"stops{os.getpid()}"
 """Local clusters share an id, so equal members of concurrent tests compete for an incarnation."""
+
+CLOSES_AT_EXIT = """
+import atexit, signal, sys, time, coord.sync
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+member = coord.sync.Member(*sys.argv[1:3], state_file=sys.argv[3])
+atexit.register(member.close)
+member.start()
+time.sleep(600)
+"""
 
 
 @asynccontextmanager
@@ -130,6 +143,49 @@ async def test_a_primary_that_has_stepped_down_in_an_outage_can_prove_it_after_a
         reboot()
         async with member(cluster, "a", disk) as rebooted:
             await eventually(rebooted.is_primary)
+
+
+async def test_a_member_that_is_closed_at_exit_records_its_stop(tmp_path, reboot):
+    file = tmp_path / "a.json"
+    async with running(tmp_path) as (cluster, _):
+        service = await spawn(
+            *(sys.executable, "-c", CLOSES_AT_EXIT, NAME, "a", str(file)),
+            log=tmp_path / "a.log",
+            endpoints=cluster.endpoints,
+        )
+        try:
+            await until_ready(cluster, 1, NAME)
+            await cluster.kill("n1")
+        finally:
+            service.terminate()
+            await service.wait()
+        assert "stopped_certificates" in file.read_text()
+        await cluster.start("n1")
+        reboot()
+        async with member(cluster, "a", file) as rebooted:
+            await eventually(rebooted.is_primary)
+
+
+async def test_a_witness_that_stops_right_after_its_member_keeps_the_report(tmp_path):
+    exited = MonitoredMember(group=NAME, member="a", secret="01")
+    with socket.socket() as unanswered:
+        unanswered.bind(("127.0.0.1", 0))
+        endpoint = f"127.0.0.1:{unanswered.getsockname()[1]}"
+        reporter = Reporter([endpoint], tls=None, token="", state=tmp_path)
+        reporter.report(exited)
+        await reporter.close()
+    assert pending.read(tmp_path) == [exited]
+
+
+def test_a_member_that_keeps_crashing_leaves_room_for_the_reports_of_others(tmp_path):
+    crashes = [
+        MonitoredMember(group=NAME, member="a", secret=f"{number:04x}")
+        for number in range(pending.PENDING_MAX)
+    ]
+    for crash in crashes:
+        pending.keep(tmp_path, crash)
+    assert pending.keep(tmp_path, MonitoredMember(group=NAME, member="b", secret="ffff"))
+    assert crashes[0] in pending.read(tmp_path)
 
 
 async def test_a_witness_reports_a_death_after_the_outage_and_its_own_restart(

@@ -8,6 +8,7 @@ copy of the disk. These functions block.
 import hashlib
 import json
 import logging
+import threading
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +20,10 @@ log = logging.getLogger("coord.agent.reports")
 DIRECTORY = "exits"
 PENDING_MAX = 256
 """The oldest are kept: a process that started during an outage had no session."""
+PER_MEMBER_MAX = 4
+"""A member that keeps crashing must leave room for the others."""
+
+_keeping = threading.Lock()
 
 
 def keep(state: Path, member: MonitoredMember) -> bool:
@@ -27,9 +32,16 @@ def keep(state: Path, member: MonitoredMember) -> bool:
     fields = {"group": member.group, "member": member.member, "secret": member.secret}
     try:
         path.parent.mkdir(mode=0o700, exist_ok=True)
-        if not path.exists() and len(list(path.parent.glob("*.json"))) < PENDING_MAX:
+        with _keeping:
+            names = [file.name for file in path.parent.glob("*.json")]
+            if path.name in names:
+                return True
+            prefix = _prefix(member)
+            own = sum(name.startswith(prefix) for name in names)
+            if own >= PER_MEMBER_MAX or len(names) >= PENDING_MAX:
+                return False
             replace_file(path, json.dumps(fields))
-        return path.exists()
+        return True
     except OSError as error:
         log.warning("cannot keep the exit report for %s/%s: %s", member.group, member.member, error)
         return False
@@ -54,5 +66,12 @@ def read(state: Path) -> list[MonitoredMember]:
 
 
 def _path(state: Path, member: MonitoredMember) -> Path:
-    name = hashlib.sha256(member.secret.encode()).hexdigest()[:32]
-    return state / DIRECTORY / f"{name}.json"
+    return state / DIRECTORY / f"{_prefix(member)}-{_digest(member.secret)}.json"
+
+
+def _prefix(member: MonitoredMember) -> str:
+    return _digest(json.dumps([member.group, member.member]))
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:32]

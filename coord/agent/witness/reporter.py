@@ -53,7 +53,7 @@ class Reporter:
             rng=SystemRandomSource(),
             discover=discover,
         )
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], MonitoredMember] = {}
 
     def warm_up(self) -> None:
         """Connects in advance, so that a report does not wait for a handshake, and follows the
@@ -73,8 +73,8 @@ class Reporter:
         """Sends the report in the background, retrying until a node accepts it. One that cannot be
         kept on disk is given up after TIMEOUT_S."""
         task = asyncio.create_task(self._deliver(member))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = member
+        task.add_done_callback(self._tasks.pop)
 
     async def wait(self) -> None:
         """Returns when all reports have been accepted, or after TIMEOUT_S."""
@@ -82,8 +82,11 @@ class Reporter:
             await asyncio.wait(self._tasks, timeout=TIMEOUT_S)
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        """Keeps the unfinished reports: in a shutdown, the agent stops right after its members."""
+        unfinished = [member for task, member in self._tasks.items() if task.cancel()]
+        if self._state is not None:
+            for member in unfinished:
+                await _in_thread(pending.keep, self._state, member)
         await self._nodes.close()
 
     async def _deliver(self, member: MonitoredMember) -> None:
