@@ -279,6 +279,8 @@ def delete(settings: Settings, group: str, now: bool, yes: bool, change: ChangeO
       coordctl group delete payments --now
     """
     cluster = connect(settings)
+    if now:
+        _check_wait_can_end(cluster, group)
     if now and sys.stdin.isatty() and not (yes or change.dry_run):
         confirm_stopped(f"the primary of {group}")
     request = admin_pb2.DeleteGroupRequest(name=group, **change.fields)
@@ -301,6 +303,15 @@ def delete(settings: Settings, group: str, now: bool, yes: bool, change: ChangeO
             f"{group} will be deleted once its owners have released it."
         ),
     )
+
+
+def _check_wait_can_end(cluster: ClusterClient, group: str) -> None:
+    """Raises if a node is too old, so that `delete --now` does not fail after the deletion."""
+    try:
+        cluster.call(admin_pb2.EndWaitRequest(group=group, dry_run=True), admin_pb2.EndWaitResponse)
+    except (Conflict, NotFound) as error:
+        if "needed_level" in error.facts:
+            raise
 
 
 @group.command("end-wait")

@@ -64,7 +64,8 @@ class CommandSubmitter:
         if self._coordinator.state.feature_level < level:
             raise Conflict(
                 f"{what} needs every node to have run with feature level {level}: "
-                f"upgrade and start all nodes, then try again"
+                f"upgrade and start all nodes, then try again",
+                needed_level=level,
             )
 
 
