@@ -43,7 +43,10 @@ CLOCK_MUTANTS = (
         name="promise-follows-slew",
         safeguard="a promise runs on the clock that errs on the slow side",
         change=promise_on_member_clock,
-        faults=("members_lose_the_nodes", *("slew_clock",) * 12),
+        faults=("members_lose_the_nodes", *("slew_clock",) * 40),
+        # Only a takeover right after a slewed promise shows it, and a large drift margin hides it.
+        rapid_faults=True,
+        drift_ppm=1000,
         failsafe=True,
     ),
     Mutant(
