@@ -30,6 +30,9 @@ if it is now URGENT_FASTER times as fast."""
 LOW_WAIT_S = 1.2 * SPACE_CHECK_S
 """A leader that is low on space waits until the peers have checked theirs: the same cause may have
 filled every disk."""
+RETURN_WAIT_S = 10.0
+"""A leader that is low on space waits this long before it hands back to its predecessor, which may
+have given up the leadership in order to stop or to be removed."""
 RETRY_S, RETRY_MAX_S = 1.0, 30.0
 """A handover that failed is repeated after this delay, which doubles: each one pauses renewals."""
 
@@ -146,5 +149,7 @@ class Handover:
             for peer in self._voters()
             if self.grade_of(peer) < self._health.space
             and now_s - self.peers[peer].heard_s < self._settings.election_min_ms / 1000
+            and now_s - self.peers[peer].led_s >= RETURN_WAIT_S
+            and not replicator.slow_links.is_late(peer)
             and replicator.core.match_index(peer) >= replicator.core.commit_index()
         ]

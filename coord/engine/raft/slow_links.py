@@ -43,6 +43,9 @@ class SlowLinks:
         else:
             self._late.discard(peer)
 
+    def is_late(self, peer: NodeName) -> bool:
+        return peer in self._late
+
     def forget(self, peer: NodeName) -> None:
         self._late.discard(peer)
 
