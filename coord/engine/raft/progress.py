@@ -49,6 +49,8 @@ class Progress:
     """The index of a snapshot that is known to be no shortcut for this follower."""
     _in_flight: deque[Sent] = field(default_factory=deque)
     _in_flight_bytes: int = 0
+    _parts: deque[Sent] = field(default_factory=lambda: deque(maxlen=2 * IN_FLIGHT_MESSAGES))
+    """The parts of entries that the follower has not said that it has read."""
     _repaired_at: int = 0
 
     @property
@@ -73,6 +75,8 @@ class Progress:
         queued_s = self.window.in_flight / SLOWEST_BYTES_PER_S
         end = transfer.offset if transfer else 0
         self._in_flight.append(Sent(self.sequence, now_s, size, bulk, queued_s, transfer, end))
+        if isinstance(transfer, EntrySender):
+            self._parts.append(self._in_flight[-1])
         return self.sequence
 
     def record_piece(self, now_s: float, transfer: Transfer, size: int) -> int:
@@ -98,6 +102,14 @@ class Progress:
             self.last_contact_s = min(self.last_contact_s, now_s)
         self.window.record_reply(sent.at_s, now_s, disk_s if sent.size and not sent.end else 0.0)
         return sent
+
+    def take_part(self, sequence: int) -> Sent | None:
+        """The part that an accepted append carried. It may be in flight no longer, because a
+        follower replies once during its sync, and again when it has read the append."""
+        sent = None
+        while self._parts and self._parts[0].sequence <= sequence:
+            sent = self._parts.popleft()
+        return sent if sent and sent.sequence == sequence else None
 
     def _forget_oldest(self) -> Sent:
         sent = self._in_flight.popleft()

@@ -336,6 +336,9 @@ class Replicator:
             self.core.rewind(peer, next_index)
         if sent is not None:
             self.slow_links.record_reply(peer, sent, disk_ms / 1000)
+        if reply.success:
+            sent = progress.take_part(reply.sequence) or sent
+        if sent is not None:
             self.sender.on_reply(peer, progress, sent, reply)
         if self.core.next_index(peer) <= self.journal[-1][1] or self.sender.sends_ahead:
             self._replied[peer] = None

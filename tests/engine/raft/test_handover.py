@@ -9,6 +9,7 @@ from coord.engine.raft.handover import Handover
 from coord.engine.raft.stepper import Stepper
 from coord.engine.settings import EngineSettings
 from coord.store.v1 import peer_pb2
+from coord.store.v1.command_pb2 import Command
 from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs, nothing
 
@@ -19,6 +20,8 @@ HUNG_S = 1e6
 
 class Disks(Cluster):
     """Syncs take time, and the leader proposes an entry every 100 ms, as renewals would."""
+
+    renewal_s = 0.1
 
     def __init__(self, size=3, seed=0):
         self.sync_s, self.commits_s, self.old = {}, [], set()
@@ -34,7 +37,7 @@ class Disks(Cluster):
         for name, member in self.members.items():
             if member.engine and member.engine.leadership().is_leader:
                 self.propose(name, b"%f" % self.now_s)
-        self.at(0.1, self.renew)
+        self.at(self.renewal_s, self.renew)
 
     def leave_free(self, name, size):
         self.members[name].disk.free_bytes = lambda: size
@@ -57,6 +60,7 @@ class Disks(Cluster):
                 return
             if ready.must_sync:
                 member.engine.sync()
+                member.engine._journal.last_sync_ms = (self.now_s - started_s) * 1000
             member.stalled_until_s, known = 0, len(self.history)
             self.use(member, ready)
             if len(self.history) > known:
@@ -243,3 +247,35 @@ def test_a_node_that_stops_hands_over_to_the_best_disk():
     assert cluster.members[cluster.first].engine.transfer_leadership()
     cluster.run(0.5)
     assert cluster.succession == [cluster.first, healthy]
+
+
+def test_a_node_that_gave_up_its_leadership_has_time_to_stop_or_be_removed():
+    cluster = Disks()
+    for name in cluster.others:
+        cluster.leave_free(name, LIMIT // 2)
+    cluster.run(3)
+    assert cluster.members[cluster.first].engine.transfer_leadership()
+    cluster.run(8)
+    assert len(cluster.succession) == 2
+    cluster.run(4)
+    assert cluster.succession[2:] == [cluster.first]
+
+
+def test_a_low_leader_does_not_hand_over_to_a_node_with_slow_links():
+    cluster = Disks()
+    cluster.renewal_s, (distant, near) = 0.7, cluster.others
+    for pair, link in cluster.links.items():
+        link.delay_s = 0.15 if distant in pair else link.delay_s
+    for name in (cluster.first, near):
+        cluster.leave_free(name, LIMIT // 2)
+    cluster.run(15)
+    assert cluster.succession == [cluster.first]
+
+
+@pytest.mark.parametrize("leader_s", [0, 0.12])
+def test_a_large_request_commits_although_the_disks_are_slow(leader_s):
+    cluster, request = Disks(), Command(configure={"actor": "a" * 200_000}).SerializeToString()
+    cluster.sync_s = dict.fromkeys(cluster.others, 0.12) | {cluster.first: leader_s}
+    cluster.run(1)
+    cluster.propose(cluster.first, request)
+    cluster.until(lambda: request in cluster.acknowledged, 8)
