@@ -163,6 +163,8 @@ RESERVE_FREE_MIN = 6 * RESERVE_BYTES
 """The reserve is taken only from this much free space, so that it does not make a disk low."""
 RESERVE_STEP_BYTES = 64 << 10
 """The reserve is released in small steps, because another program may take what is left over."""
+CREATE_BYTES = 2 << 20
+"""More than a file system needs to create a file."""
 
 _fdatasync: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)
 
@@ -224,7 +226,7 @@ class SystemDisk:
         return os.stat(self._path(name)).st_size
 
     def append(self, name: str, data: bytes) -> None:
-        file = self._open(name, os.O_CREAT)
+        file = self._create(name)
         rest = memoryview(data)
         while rest:
             try:
@@ -233,6 +235,16 @@ class SystemDisk:
                 # Unlike a failed sync, a write without space leaves the file in a known state.
                 full = error.errno in (errno.ENOSPC, errno.EDQUOT)
                 if not full or not self._release_reserve(len(rest)):
+                    raise
+
+    def _create(self, name: str) -> int:
+        """XFS needs space for a new file. A lack of inodes is the same error, and leaves space."""
+        while True:
+            try:
+                return self._open(name, os.O_CREAT)
+            except OSError as error:
+                full = error.errno == errno.ENOSPC and self.free_bytes() < CREATE_BYTES
+                if not full or not self._release_reserve(RESERVE_STEP_BYTES):
                     raise
 
     def keep_reserve(self) -> None:
@@ -247,17 +259,18 @@ class SystemDisk:
         self._fill_reserve()
 
     def _fill_reserve(self) -> None:
-        if self._reserve is not None and self._reserved_bytes < RESERVE_BYTES:
-            with self._reserve_lock:
-                if self.free_bytes() + self._reserved_bytes < RESERVE_FREE_MIN:
-                    return
-                try:
-                    os.posix_fallocate(self._reserve, 0, RESERVE_BYTES)
-                except OSError:  # A quota, for example. Do not try again at every sync.
-                    os.close(self._reserve)
-                    self._reserve = None
-                else:
-                    self._reserved_bytes = RESERVE_BYTES
+        with self._reserve_lock:
+            if self._reserve is None or self._reserved_bytes == RESERVE_BYTES:
+                return
+            if self.free_bytes() + self._reserved_bytes < RESERVE_FREE_MIN:
+                return
+            try:
+                os.posix_fallocate(self._reserve, 0, RESERVE_BYTES)
+            except OSError:  # A quota, for example. Do not try again at every sync.
+                os.close(self._reserve)
+                self._reserve = None
+            else:
+                self._reserved_bytes = RESERVE_BYTES
 
     def _release_reserve(self, needed_bytes: int) -> bool:
         """False if the write needs more than half of what is left: a large snapshot must not take

@@ -9,7 +9,7 @@ import pytest
 pytestmark = pytest.mark.needs("namespaces")
 
 SETUP = """
-import contextlib, os, sys
+import contextlib, errno, os, sys
 from coord.engine.storage import journal as module
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
@@ -92,6 +92,22 @@ module.SEGMENT_BYTES = 10_000
 for number in range(disk.free_inodes()):
     open(f"other{number}", "w").close()
 write(10)
+before = disk.free_bytes()
+print(save(1), stored(), disk.free_bytes() <= before)
+"""
+    assert run(tmp_path, script) == ["False", "10", "True"]
+
+
+def test_the_reserve_serves_a_file_system_that_needs_space_to_create_a_file(tmp_path):
+    script = """
+def open_as_xfs(path, flags, mode, open_file=os.open):
+    if not os.path.exists(path) and disk.free_bytes() < 300_000:
+        raise OSError(errno.ENOSPC, "No space left on device")
+    return open_file(path, flags, mode)
+
+os.open, module.SEGMENT_BYTES = open_as_xfs, 10_000
+write(10, fill)
+fill()
 print(save(1), stored())
 """
-    assert run(tmp_path, script) == ["False", "10"]
+    assert run(tmp_path, script) == ["True", "10"]
