@@ -7,6 +7,8 @@ from coord.errors import ConfigError
 FREE_BYTES_MIN = 64 << 20
 FREE_INODES_MIN = 16
 """With fewer free inodes a disk counts as low on space. A node needs two for new files."""
+RECOVERED_FACTOR = 1.25
+"""A disk that was low needs this much more than the limit, so that its grade does not alternate."""
 LOW_SPACE_SHARE = 4
 """A node that is low on space divides by this how much log it keeps."""
 

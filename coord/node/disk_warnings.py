@@ -1,7 +1,7 @@
 """Describes the problems of a node's disk, in the same words for the log and for status."""
 
 from coord.engine.port import STALLED_MS, DiskGrade
-from coord.engine.settings import FREE_BYTES_MIN, FREE_INODES_MIN
+from coord.engine.settings import FREE_BYTES_MIN, FREE_INODES_MIN, RECOVERED_FACTOR
 from coord.store.v1 import peer_pb2
 
 FREE_BYTES_WARNING = 1 << 30
@@ -26,10 +26,11 @@ def disk_warnings(report: peer_pb2.NodeReport) -> dict[str, str]:
             f"{node} has had slow disk syncs in the last 30 s, and leads only if no node is "
             "better; give its journal a faster disk"
         )
+    margin = RECOVERED_FACTOR if report.disk_grade == DiskGrade.LOW else 1
     # Every node that has measured its free space also states its version.
     if report.free_bytes < FREE_BYTES_WARNING and (report.free_bytes or report.version):
         text = f"{node} has {report.free_bytes >> 20} MiB of disk left"
-        if report.free_bytes < FREE_BYTES_MIN:
+        if report.free_bytes < FREE_BYTES_MIN * margin:
             warnings["no space"] = f"{text}: {_LOW}; free some space now"
         else:
             warnings["space"] = (
@@ -37,7 +38,7 @@ def disk_warnings(report: peer_pb2.NodeReport) -> dict[str, str]:
             )
     if report.HasField("free_inodes") and report.free_inodes < FREE_INODES_WARNING:
         text = f"{node} has {report.free_inodes} inodes left on its disk"
-        if report.free_inodes < FREE_INODES_MIN:
+        if report.free_inodes < FREE_INODES_MIN * margin:
             warnings["no inodes"] = f"{text}: {_LOW}; delete some files now"
         else:
             warnings["inodes"] = f"{text}; delete some files"

@@ -64,6 +64,8 @@ def report(**fields):
     [
         ({"free_bytes": 64 << 20}, "64 MiB of disk left; free some space before"),
         ({"free_bytes": 0}, "0 MiB of disk left: it leads only if"),
+        ({"free_bytes": 79 << 20, "disk_grade": DiskGrade.LOW}, "left: it leads only if"),
+        ({"free_inodes": 19, "disk_grade": DiskGrade.LOW}, "on its disk: it leads only if"),
         ({"free_inodes": 999}, "999 inodes left on its disk; delete"),
         ({"free_inodes": 0}, "0 inodes left on its disk: it leads only if"),
         ({"sync_running_ms": 1000, "disk_grade": DiskGrade.SLOW}, "has waited 1 s for a sync"),

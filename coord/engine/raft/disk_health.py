@@ -4,14 +4,12 @@ from math import inf
 from statistics import median_low
 
 from coord.engine.port import DiskGrade
-from coord.engine.settings import FREE_INODES_MIN, EngineSettings
+from coord.engine.settings import FREE_INODES_MIN, RECOVERED_FACTOR, EngineSettings
 from coord.ports import Clock, Disk
 
 SPACE_CHECK_S = 1.0
 FULL_SHARE = 16
 """A disk counts as full with less than `free_bytes_min` divided by this."""
-RECOVERED_FACTOR = 1.25
-"""A disk that was low needs this much more than the limit, so that its grade does not alternate."""
 SAMPLES = 5
 """A disk is slow if the median of this many syncs takes half the minimum election timeout, or the
 latest takes all of it."""
