@@ -343,7 +343,7 @@ def test_a_snapshot_reads_its_entries_again_if_a_compaction_moves_them(leader, m
 def test_a_leader_with_a_full_disk_hands_over_to_a_peer():
     leader = Leader(free_bytes_min=1)
     leader.disk.free_bytes = lambda: 0
-    for _ in range(50):
+    for _ in range(250):  # The peer led before it, so it waits for 10 s.
         leader.step(0.05)
         if sent(leader.ack(3), "timeout_now"):
             return
