@@ -122,18 +122,22 @@ def why_exposed(state: State, group: Group) -> str:
 
 
 def settle(record: Failsafe, spec: GroupSpec) -> Failsafe | None:
-    """Draws the conclusions from a change. A stopped successor shortens the wait for the former
-    primaries that know it. While no primary can be extending its lease, no change needs an
-    acknowledgement."""
+    """Draws the conclusions from a change. While no primary can be extending its lease, no change
+    needs an acknowledgement."""
+    if record.armed or record.former_term:
+        return _shorten_wait(record)
+    if not spec.failsafe_ms:
+        return None
+    return replace(record, confirmed=record.version, limit_ms=spec.failsafe_ms)
+
+
+def _shorten_wait(record: Failsafe) -> Failsafe:
+    """A stopped successor shortens the wait for the former primaries that know it."""
     if record.former_term and any(
         entry.stopped and entry.key_since <= record.confirmed for entry in provable(record)
     ):
         return replace(record, former_wait_ms=min(record.former_wait_ms, record.former_promise_ms))
-    if record.armed or record.former_term:
-        return record
-    if not spec.failsafe_ms:
-        return None
-    return replace(record, confirmed=record.version, limit_ms=spec.failsafe_ms)
+    return record
 
 
 def limit_changed(group: Group, index: LogIndex) -> Failsafe:
@@ -186,7 +190,8 @@ def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
     if (entry := find(record, member)) is None:
         return record
     others = tuple(one for one in record.successors if one is not entry)
-    return replace(_keep_for_proof(record, entry), version=index, successors=others)
+    record = _keep_for_proof(_shorten_wait(record), entry)
+    return replace(record, version=index, successors=others)
 
 
 def left(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:

@@ -156,6 +156,14 @@ def test_proof_that_arrives_after_its_entry_is_gone_holds_for_the_primaries_that
     assert (record(group).former_wait_ms > LIMIT_MS) == later_owner
 
 
+def test_proof_counts_for_a_primary_that_is_removed_as_its_session_expires(group):
+    group.advance_ms(2 * EXPIRY_MS, alive=["a"])
+    stopped(group, "a")
+    group.request(RemoveMember(request_id="remove", group=group.group, member="a"))
+    group.advance_ms(EXPIRY_MS + 200)
+    assert (group.state.sessions, record(group).former_wait_ms) == ({}, PROMISE_MS)
+
+
 def test_a_witnessed_death_still_counts_when_the_next_owner_expires(group):
     end(group, "a", Cause.WITNESSED)
     assert group.primary() == "b"
