@@ -22,8 +22,8 @@ IN_FLIGHT_MAX = 64
 handles all that it receives in one step, at a few tenths of a ms each. Thousands of members joining
 at once would stall it until it loses leadership, and then stall its successor."""
 RESEND_MS = 1000
-"""A request without an answer is resent at this interval, plus the time that it and those before it
-need on a slow link if they are large. Each copy would become another log entry."""
+"""A request without an answer is resent at this interval. A large one also gets the time that it
+and the large ones before it need on a slow link, as each copy would become another log entry."""
 DECLINED_MS = 100
 """After a NotLeader answer, the same node is retried after this delay, which doubles each time,
 unless another leader is known by then. An election takes longer than the first delay, and retrying
@@ -133,13 +133,13 @@ class PendingRequests:
         """The requests to send to this leader now. Marks them as sent."""
         due, transfer_ms = [], 0
         for request_id, request in islice(self._requests.items(), IN_FLIGHT_MAX):
-            if len(request.command) > MIN_BYTES:
+            if is_large := len(request.command) > MIN_BYTES:
                 transfer_ms += 1000 * len(request.command) // SLOWEST_BYTES_PER_S
             if request.sent_to == leader and now_ms - request.sent_ms < self.resend_ms:
                 continue
             if request.sent_to != leader:
                 request.pause_ms = DECLINED_MS
-            request.sent_to, request.sent_ms = leader, now_ms + transfer_ms
+            request.sent_to, request.sent_ms = leader, now_ms + (transfer_ms if is_large else 0)
             request.unanswered += 1
             due.append((request_id, request.command))
         return due

@@ -63,3 +63,11 @@ def test_a_decline_is_final_when_every_copy_was_declined() -> None:
     pending, full = sent_and_declined(), TooMuch("the disk is full")
     [(request_id, _)] = pending.requests_due(N2, 2)
     assert pending.on_declined(request_id, full, 3) is full
+
+
+def test_only_a_large_request_waits_longer_before_it_is_resent() -> None:
+    pending = PendingRequests()
+    pending.submit("large", bytes(500_000))
+    pending.submit(*REQUEST)
+    assert len(pending.requests_due(N1, 0)) == 2
+    assert pending.requests_due(N1, pending.resend_ms) == [REQUEST]
