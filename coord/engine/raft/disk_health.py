@@ -63,7 +63,7 @@ class DiskHealth:
         self._counted_ms, self._syncing = 0.0, True
 
     def poll(self) -> None:
-        """Call once per append period during a sync. At most two periods count between two calls,
+        """Call once per append period during a sync. At most 1.5 periods count between two calls,
         so that a stall of the whole process is not blamed on the disk."""
         self._counted_ms, self._polled_s = self.running_ms, self._clock.engine_s()
 
@@ -73,7 +73,7 @@ class DiskHealth:
         if not self._syncing:
             return 0.0
         since_ms = (self._clock.engine_s() - self._polled_s) * 1000
-        return self._counted_ms + min(since_ms, 2 * self._settings.append_period_ms)
+        return self._counted_ms + min(since_ms, 1.5 * self._settings.append_period_ms)
 
     def end_sync(self) -> None:
         last_ms, timeout_ms = self.running_ms, self._settings.election_min_ms

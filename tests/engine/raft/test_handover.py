@@ -163,14 +163,16 @@ def test_a_disk_that_has_recovered_takes_over_before_leases_suffer():
         cluster.run(1.5)
 
 
-def test_a_stall_of_the_process_is_not_blamed_on_the_disk():
+@pytest.mark.parametrize("stalls_s", [[4], 5 * [0.15]])
+def test_a_stall_of_the_process_is_not_blamed_on_the_disk(stalls_s):
     cluster = Disks()
     engine = cluster.members[cluster.first].engine
-    engine.propose(b"a")
-    assert engine.step().must_sync
-    cluster.now_s += 4
-    assert engine.poll_sync() == []
-    engine.sync()
+    for stall_s in stalls_s:
+        engine.propose(b"a")
+        assert engine.step().must_sync
+        cluster.now_s += stall_s
+        assert engine.poll_sync() == []
+        engine.sync()
     assert engine.status().disk is DiskGrade.HEALTHY
 
 
