@@ -26,6 +26,7 @@ from coord.errors import (
     Unavailable,
     correct_legacy_error,
 )
+from coord.grpc_events import prompt_events
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
@@ -168,9 +169,10 @@ def open_channel(
     defaults = [proxy_option(), ("coord.connection", connection)]
     patience = {} if credentials is None else PATIENT_CONNECT
     arguments = list({**dict(defaults), **options, **patience}.items())
-    if credentials is None:
-        return grpc.aio.insecure_channel(endpoint, options=arguments)
-    return grpc.aio.secure_channel(endpoint, credentials, options=arguments)
+    with prompt_events():
+        if credentials is None:
+            return grpc.aio.insecure_channel(endpoint, options=arguments)
+        return grpc.aio.secure_channel(endpoint, credentials, options=arguments)
 
 
 def metadata_for(token: str | None) -> tuple[tuple[str, str], ...]:

@@ -9,6 +9,7 @@ import grpc.aio
 
 from coord.config.tls import Identity
 from coord.errors import ConfigError
+from coord.grpc_events import prompt_events
 from coord.limits.addresses import join_address, split_address
 from coord.limits.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
@@ -77,7 +78,8 @@ def create_server(
     """Returns the server, not started, and its port. Raises ConfigError if it cannot bind."""
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_not_a_disconnect)
     options = {**OPTIONS, "grpc.max_allowed_incoming_connections": connections_max}
-    server = grpc.aio.server(options=list(options.items()))
+    with prompt_events():
+        server = grpc.aio.server(options=list(options.items()))
     for name, methods in services.items():
         urgent = {method: methods[method] for method in methods.keys() & OWN_QUEUE}
         server.add_registered_method_handlers(name, urgent)

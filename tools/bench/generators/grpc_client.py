@@ -9,6 +9,7 @@ import grpc
 import grpc.aio
 
 from coord.client.channel import metadata_for
+from coord.grpc_events import prompt_events
 
 OPTIONS = (
     # Otherwise all channels to one node share a connection.
@@ -35,9 +36,10 @@ def open_channel(
     address: str, credentials: grpc.ChannelCredentials | None = None
 ) -> grpc.aio.Channel:
     """Returns a channel with a TCP connection of its own, which the first call opens."""
-    if credentials is None:
-        return grpc.aio.insecure_channel(address, options=OPTIONS)
-    return grpc.aio.secure_channel(address, credentials, options=OPTIONS)
+    with prompt_events():
+        if credentials is None:
+            return grpc.aio.insecure_channel(address, options=OPTIONS)
+        return grpc.aio.secure_channel(address, credentials, options=OPTIONS)
 
 
 async def write_all(

@@ -1,0 +1,52 @@
+"""Keeps gRPC's events from starving in a busy event loop.
+
+grpc.aio has a thread that writes one byte to a socket for each completed operation, and the loop
+reads one byte in each of its iterations. The socket holds fewer than 300 such writes. Once it is
+full, the thread blocks, and the loop gets one event for each iteration however many are waiting.
+Timers then take precedence over all messages: a process with hundreds of streams stops reading
+acknowledgements, and sends further heartbeats because it has seen none.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
+
+BYTES_MAX = 4096
+
+
+@contextmanager
+def prompt_events() -> Iterator[None]:
+    """Create channels and servers within this. If one is the running loop's first, the loop will
+    empty the socket in each iteration. Has no effect if gRPC or the loop works differently."""
+    try:
+        loop: Any = asyncio.get_running_loop()
+        attributes = vars(loop)
+    except (RuntimeError, TypeError):
+        yield
+        return
+    add_reader, was_replaced = loop.add_reader, "add_reader" in attributes
+
+    def intercept(file: Any, callback: Callable[..., object], *arguments: object) -> Any:
+        name = getattr(getattr(callback, "func", None), "__name__", "")
+        if name == "_handle_events" and isinstance(file, socket.socket) and not file.getblocking():
+            callback = partial(_handle_all, file, callback)
+        return add_reader(file, callback, *arguments)
+
+    attributes["add_reader"] = intercept
+    try:
+        yield
+    finally:
+        del attributes["add_reader"]
+        if was_replaced:
+            attributes["add_reader"] = add_reader
+
+
+def _handle_all(wakeups: socket.socket, handle_events: Callable[[], object]) -> None:
+    """`handle_events` reads the last byte, and then handles every event that is queued."""
+    with suppress(BlockingIOError):  # The loops of other threads read the same socket.
+        if (surplus := len(wakeups.recv(BYTES_MAX, socket.MSG_PEEK)) - 1) > 0:
+            wakeups.recv(surplus)
+    handle_events()
