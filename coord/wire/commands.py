@@ -56,6 +56,14 @@ def is_renewal(stored: bytes, start: int = 0) -> bool:
     return stored.startswith(_RENEW, start)
 
 
+_TRANSFER = command_pb2.Command(transfer={}).SerializeToString()[:-1]
+
+
+def is_transfer(stored: bytes, start: int = 0) -> bool:
+    """As `is_renewal`, for a Transfer."""
+    return stored.startswith(_TRANSFER, start)
+
+
 _UNORDERED = tuple(
     command.SerializeToString()[:-1]
     for command in (command_pb2.Command(configure={}), command_pb2.Command(set_heirs={}))

@@ -28,7 +28,7 @@ from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.errors import BrokenInvariant
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import is_renewal, may_be_overtaken
+from coord.wire.commands import is_renewal, is_transfer, may_be_overtaken
 
 SMALL_BYTES = 1024
 """A command of this size is not bulk data."""
@@ -279,7 +279,10 @@ class Sender:
 
 
 def _is_urgent(stored: bytes) -> bool:
-    return len(stored) <= SMALL_BYTES or is_renewal(stored, len(COMMAND))
+    """A transfer may stand for many small commands. On nodes that are short of CPU the window is
+    at its smallest, and renewals would wait for seconds behind such transfers."""
+    limit = PIECE_BYTES if is_transfer(stored, len(COMMAND)) else SMALL_BYTES
+    return len(stored) <= limit or is_renewal(stored, len(COMMAND))
 
 
 def _batch(entries: list[LogEntry], limit: int) -> tuple[list[LogEntry], int]:

@@ -32,6 +32,7 @@ from coord.node.port import Coordinator
 from coord.ports import RandomSource
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.ownership import check_owner, owned_session, required_identity
+from coord.server.member.releases import ReleaseBatcher
 from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
 
@@ -51,6 +52,7 @@ class SessionCommands:
     def __init__(self, coordinator: Coordinator, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._rng = rng
+        self._releases = ReleaseBatcher(self._submit)
 
     def _now_ms(self) -> WallMs:
         return self._coordinator.cluster_clock.now_ms()
@@ -157,7 +159,7 @@ class SessionCommands:
             Release(handle=session.handle, slot=SlotIndex(slot), term=Term(term))
             for slot, term in pairs
         ]
-        await self._submit(Transfer(releases=tuple(releases)))
+        await self._releases.commit(releases)
 
     def _slot_count(self, session: Session) -> int:
         group = self._coordinator.state.groups.get(session.group)
