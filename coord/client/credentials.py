@@ -6,6 +6,7 @@ opened when a lease is at risk, and a hung or failing disk must not delay it or 
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -22,6 +23,10 @@ from coord.logqueue import sdk_logger
 log = sdk_logger("coord.client")
 
 Result = TypeVar("Result")
+
+SHARED_READ_S = 0.2
+"""When a node fails, all members of a process reload at once. One reading serves them this long."""
+_last_read: tuple[Tls | None, TlsFiles | None, float] = (None, None, 0.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,8 +84,14 @@ class Credentials:
         """Reads everything again. Keeps the previous version of whatever is unusable."""
         if not self._token_is_fixed:
             self._loaded_token = await self._try("token", self._read_token) or self._loaded_token
-        if self._tls is not None:
+        if self._tls is not None and not self._is_confirmed():
             self._loaded_tls = await self._try("TLS files", self._read_tls) or self._loaded_tls
+
+    def _is_confirmed(self) -> bool:
+        """Whether another client of this process has just read the files that this one has."""
+        tls, files, read_s = _last_read
+        unchanged = self._loaded_tls is not None and self._loaded_tls.files == files
+        return tls == self._tls and unchanged and time.monotonic() - read_s < SHARED_READ_S
 
     async def _try(self, what: str, read: Callable[[], Result]) -> Result | None:
         try:
@@ -97,9 +108,11 @@ class Credentials:
         return read_token(self._token)
 
     def _read_tls(self) -> _LoadedTls:
+        global _last_read
         tls, previous = self._tls, self._loaded_tls
         assert tls is not None
         files = TlsFiles.read(tls.ca, tls.cert, tls.key)
+        _last_read = tls, files, time.monotonic()
         if previous is not None:
             if files == previous.files:
                 return previous

@@ -421,7 +421,7 @@ class SessionDriver:
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
-        beats = member_pb2.Beats(beats=[message], accept_waiting=True)
+        beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 
     def _send_released(self) -> None:

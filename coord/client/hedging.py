@@ -11,6 +11,7 @@ three nodes, and the last acknowledged heartbeat sent at 0 s:
     3.0 s    the lease ends; from now on there is one attempt every few seconds
 """
 
+from collections.abc import Hashable
 from typing import NamedTuple
 
 ATTEMPTS_MIN = 3
@@ -18,6 +19,29 @@ SINGLE_ADDRESS_ATTEMPTS = 4
 """A load balancer may lead to a failed node several times in a row."""
 EXPIRED_PAUSE_MS = 4_000
 """The longest pause between attempts once the lease has ended."""
+UNANSWERED_MAX, UNANSWERED_NEW_MAX = 32, 8
+
+
+class Unanswered:
+    """The attempts of a process's members that have had no answer yet.
+
+    Their number is limited for each node, so that members make attempts only as fast as they are
+    answered. If the nodes have stalled or the process is overloaded, more would add to the backlog.
+    Attempts on `new` connections count separately, since all old ones may be dead.
+    """
+
+    def __init__(self) -> None:
+        self._attempts: dict[Hashable, tuple[str, bool]] = {}
+
+    def add(self, attempt: Hashable, endpoint: str, *, new: bool) -> None:
+        self._attempts[attempt] = endpoint, new
+
+    def discard(self, attempt: Hashable) -> None:
+        self._attempts.pop(attempt, None)
+
+    def is_full(self, endpoint: str, *, new: bool) -> bool:
+        count = tuple(self._attempts.values()).count((endpoint, new))  # Other threads change it.
+        return count >= (UNANSWERED_NEW_MAX if new else UNANSWERED_MAX)
 
 
 class Lease(NamedTuple):

@@ -5,7 +5,6 @@ which cluster each endpoint leads to."""
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from itertools import cycle
 from math import inf
 from typing import Any
 
@@ -47,10 +46,6 @@ REFRESH_S = 10.0
 REFRESH_TIMEOUT_S = 2.0
 SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
-STANDBY_CHECK_S = 17.0
-"""A missing standby connection is opened after one to 1.5 times this long. An open one gets a call
-every second time, because nodes close a connection after about a minute without any."""
-STANDBY_TIMEOUT_S = 10.0
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
@@ -58,8 +53,8 @@ UNUSED_CHANNEL_S = 60.0
 class NodeChannels:
     """One gRPC channel per node, opened on first use."""
 
-    standbys = 0
-    """How many idle connections to other nodes are kept."""
+    spares = 0
+    """How many connections to other nodes will carry spare streams."""
 
     def __init__(
         self,
@@ -234,18 +229,9 @@ class NodeChannels:
         if self.directory.enabled:
             self._start("refresh", lambda: self._refresh_nodes(ask_now))
 
-    def keep_standbys(self) -> None:
-        """Keeps connections to further configured endpoints open, beginning with a survey's."""
-        if sum(map(self.directory.is_configured, self.endpoints)) > 1:
-            self._start("standbys", self._keep_standbys)
-
     def is_connected(self, endpoint: str) -> bool:
         channel = self._channels.get(endpoint)
         return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
-
-    def check_connection(self, endpoint: str) -> None:
-        """Makes a call in the background, and discards the connection unless a node answers."""
-        self._start(("check", endpoint), lambda: self._check_connection(endpoint))
 
     def abandon(self) -> None:
         """Lets the background tasks end although nobody will call `close`. Thread-safe."""
@@ -315,37 +301,9 @@ class NodeChannels:
         """Of the connections that surveys have opened, keeps those that calls use or will use."""
         answered = [name for name in self.endpoints if name not in self.directory.unanswered]
         surveyed, self._surveyed = self._surveyed, set()
-        for endpoint in surveyed.intersection(self._channels) - {*answered[: 1 + self.standbys]}:
+        for endpoint in surveyed.intersection(self._channels) - {*answered[: 1 + self.spares]}:
             if self._channels[endpoint] not in self._streams:
                 self._retire(endpoint)
-
-    async def _keep_standbys(self) -> None:
-        for refresh in cycle((False, True)):
-            await asyncio.sleep(STANDBY_CHECK_S * (1 + self._rng.fraction() / 2))
-            idle = [
-                name
-                for name in self.endpoints
-                if self.directory.is_configured(name)
-                and name not in self.directory.removed
-                and self._channels.get(name) not in self._streams
-            ]
-            idle.sort(key=self.is_connected, reverse=True)
-            for endpoint in idle[: self.standbys]:
-                if refresh or not self.is_connected(endpoint):
-                    self.check_connection(endpoint)
-
-    async def _check_connection(self, endpoint: str) -> None:
-        channel = self.channel(endpoint)
-        try:
-            await discovery_pb2_grpc.DiscoveryServiceStub(channel).ListNodes(
-                discovery_pb2.ListNodesRequest(),
-                timeout=STANDBY_TIMEOUT_S,
-                metadata=self.metadata(endpoint),
-            )
-        except grpc.aio.AioRpcError as error:
-            if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
-                self.discard(endpoint, channel)
-                self.endpoints.postpone(endpoint)
 
     async def _reload_credentials(self) -> None:
         self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.

@@ -495,6 +495,8 @@ class LeaseTracker:
             if detail := self.failsafe.why_not_extended(self._lease_facts()):
                 why = f"{why}, and {detail}"
             actions += self._give_up(now, list(self.authority.terms), why)
+            # After an outage, the nodes have to catch up with the releases of all members.
+            self._repeat_at = now + self.lease_ms
         return actions
 
     def _due(self, now: MemberMs) -> list[Action]:
@@ -542,7 +544,10 @@ class LeaseTracker:
         )
 
     def _promote(self, now: MemberMs) -> list[Action]:
-        if not self._candidates or self._leaving or self._deadline is None or now >= self._deadline:
+        if not self._candidates or self._leaving or self._deadline is None:
+            return []
+        # Work that starts on a lease at risk would most likely be stopped again.
+        if self._deadline - now <= self.lease_ms // 3:
             return []
         if not self.failsafe.may_take_up():
             return []
@@ -576,10 +581,11 @@ class LeaseTracker:
         if self.wall_offset_ms is not None:
             wait_ms = heartbeat_wait_ms(int(now) + self.wall_offset_ms, wait_ms)
         self._heartbeat_at = now + wait_ms
-        # Only the next Roles message confirms a Released, so resend it each interval until then.
+        # Only the next Roles message confirms a Released, so resend it until then.
         if now >= self._repeat_at:
-            self._repeat_at = self._heartbeat_at
-            limit = None if now < self.authority.until_ms else REPEATED_MAX
+            valid = now < self.authority.until_ms
+            self._repeat_at = self._heartbeat_at if valid else now + self.lease_ms
+            limit = None if valid else REPEATED_MAX
             for slot, (term, stepping_down) in islice(self._releases.items(), limit):
                 actions.append(SendReleased(self.session, slot, term, stepping_down))
         return actions

@@ -16,6 +16,7 @@ from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.directory import NodeDirectory
+from coord.client.hedging import Unanswered
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
@@ -158,7 +159,7 @@ class _MemberPool(ChannelPool):
     ) -> None:
         super().__init__(endpoints, **options)
         self._connection, self._member, self._shared = connection, member, shared
-        self.replacements = set()  # One new connection serves all members, so none has to wait.
+        self.unanswered = Unanswered()  # One stream serves all members, so none has to wait.
 
     async def load_credentials(self, timeout_ms: int) -> None:
         await self._shared.load_credentials(timeout_ms)
@@ -169,14 +170,8 @@ class _MemberPool(ChannelPool):
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)
 
-    def keep_standbys(self) -> None:
-        self._shared.keep_standbys()
-
     def is_connected(self, endpoint: str) -> bool:
         return self._shared.is_connected(endpoint)
-
-    def check_connection(self, endpoint: str) -> None:
-        self._shared.check_connection(endpoint)
 
     def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
         return self._shared.metadata(endpoint)

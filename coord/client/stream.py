@@ -1,4 +1,4 @@
-"""A member's gRPC streams: a main one, and spare ones on other paths while the main one is slow.
+"""A member's gRPC streams: a main one, and spare ones on other paths in case the main one is slow.
 
 A session is not bound to a stream. The node that receives its heartbeat serves it from then on. So
 streams can be replaced here, and the only effect on the lease tracker is an early heartbeat.
@@ -27,16 +27,19 @@ UNSENT_MAX = 256
 """Maximum messages queued for a node. A member sends a few per second, so a full queue means that
 the node is unusable and the stream is dropped."""
 SPARE_IDLE_MS = 10_000
-"""An unused spare stream is closed after this time."""
+"""Spare streams are checked after one to two times this long. Those that have been unused for this
+long are closed, unless they are among the ones that a member keeps."""
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""
-REPLACEMENTS_MAX = 16
-"""How many members of one process replace their connections to a node at a time. If the node has
-stalled, more would only leave it with handshakes to catch up on."""
 SLOW_LEASES = 2
 """After a late answer, silence counts as slowness for this many leases, not as a dead path."""
 OVERLOAD_SHARE = 20
 """If a timer is late by the lease divided by this, the member's own process is the slow part."""
+TURN_SHARE = 10
+"""A member whose process has too many unanswered attempts waits for the lease divided by this."""
+LAST_CHANCE_SHARE = 6
+"""With only the lease divided by this left, a member stops waiting for its turn at other nodes."""
+NEVER_MS = -(1 << 62)
 READ_S = 0.01
 """Time within which a reply that has arrived is read, unless this process is busy."""
 
@@ -51,13 +54,25 @@ OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 class ChannelPool(NodeChannels):
     """Channels that carry Session streams."""
 
-    standbys = 2
-    """If all members of a failed node began with a TLS handshake, those could outlast a lease."""
-    replacements: set["SessionStream"] = set()  # noqa: RUF012 -- shared by the whole process
-    """Streams that wait for a connection which is to replace a silent one."""
+    spares = 2
+    """If all members of a failed node first had to open connections and streams, that could outlast
+    their leases."""
+    unanswered = hedging.Unanswered()
+    """Shared by the whole process."""
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
+
+    def spare_endpoints(self) -> list[str]:
+        """Where idle streams may lead, best first."""
+        directory = self.directory
+        names = [one for one in self.endpoints if directory.is_configured(one)]
+        usable = [one for one in names if one not in directory.removed]
+        return sorted(usable, key=self.is_connected, reverse=True)
+
+    def spare_check_ms(self) -> int:
+        """Random, so that the members do not all connect to a restarted node at once."""
+        return int(SPARE_IDLE_MS * (1 + self._rng.fraction()))
 
     def failsafe_links(
         self, group: str, member: str, addresses: Addresses, answer: Answer
@@ -219,11 +234,14 @@ class HedgedStreams:
         """The endpoints tried in this round of the search."""
         self._latest_start_ms = 0
         self._slow_until_ms = MemberMs(0)
+        self._recovering_until_ms: int = NEVER_MS
+        """After an outage, the nodes get one lease to catch up before the next search."""
         self._roles_mark = 0
         """Identifies the last Roles message received, so that a new node need not resend it."""
         self._lease_ms = 0
         self._returning: _Path | None = None
         """The spare stream to this member's preferred node."""
+        self._check_spares_ms: int = NEVER_MS
         self._retry: asyncio.TimerHandle | None = None
         self._partition_until_ms = MemberMs(0)
         self._closed = False
@@ -233,7 +251,6 @@ class HedgedStreams:
         self._retry = None
         if self._closed or self._main is not None:
             return
-        self._pool.keep_standbys()
         endpoint, wait_ms = self._pick(self._now())
         if wait_ms:
             self._retry = asyncio.get_running_loop().call_later(wait_ms / 1000, self.connect)
@@ -251,6 +268,10 @@ class HedgedStreams:
             return
         if hedge:
             if path := self._next_path(main, now):
+                endpoint = path.stream.endpoint
+                self._pool.unanswered.add(
+                    path.stream, endpoint, new=endpoint == main.stream.endpoint
+                )
                 self._send_heartbeat(path, request, now)
             return
         self._expect_ack(now)
@@ -268,6 +289,7 @@ class HedgedStreams:
             self._pool.endpoints.mark_failed(stream.endpoint, self._now())
             if len(self._pool.endpoints) == 1:
                 stream.discard_connection()
+            self._pool.unanswered.discard(stream)
             stream.close()
             self._replace_main()
 
@@ -287,8 +309,8 @@ class HedgedStreams:
             self._retry.cancel()
         streams = [path.stream for path in self._paths()]
         self._main, self._spares = None, []
-        self._pool.replacements.difference_update(streams)
         for stream in streams:
+            self._pool.unanswered.discard(stream)
             stream.close()
         for stream in streams:
             await stream.wait_closed()
@@ -305,15 +327,13 @@ class HedgedStreams:
         if self._search is not None:
             self._search.cancel()
         now = self._now()
+        if now < lease.ends_ms <= at_ms:
+            at_ms = hedging.next_attempt_ms(lease, lease.ends_ms, 0, len(self._pool.endpoints))
         wait_ms = max(0, at_ms - now)
-        expires = now < lease.ends_ms <= at_ms
-        if expires:
-            wait_ms = lease.ends_ms - now
-        self._search = asyncio.get_running_loop().call_later(
-            wait_ms / 1000, self._search_on, now + wait_ms, expires
-        )
+        loop = asyncio.get_running_loop()
+        self._search = loop.call_later(wait_ms / 1000, self._search_on, now + wait_ms)
 
-    def _search_on(self, due_ms: int, expires: bool) -> None:
+    def _search_on(self, due_ms: int) -> None:
         now, lease = max(self._now(), due_ms), self._lease()
         if lease is None:
             self._end_search()
@@ -321,23 +341,23 @@ class HedgedStreams:
         if wait_ms := self._patience_ms(lease, now, now - due_ms):
             self._schedule(now + wait_ms, lease)
             return
-        if expires:
-            # Nodes that have stalled would have to accept all of these when they continue.
-            for path in [path for path in self._spares if path.silent_since_ms is not None]:
-                self._close_spare(path)
-        else:
-            self._attempts += 1
+        self._attempts += 1
         endpoints = len(self._pool.endpoints)
         self._schedule(hedging.next_attempt_ms(lease, now, self._attempts, endpoints), lease)
-        if not expires:
-            self._on_hedge()
+        self._on_hedge()
 
     def _patience_ms(self, lease: hedging.Lease, now: int, late_ms: int) -> int:
         """How much longer to wait before the next attempt."""
+        if now < self._recovering_until_ms:
+            return self._recovering_until_ms - now
         if self._main is None or now >= lease.ends_ms:
             return 0
-        if self._all_tried(self._main) and self._others_are_replacing(self._main.stream.endpoint):
-            return lease.length_ms // OVERLOAD_SHARE
+        untried = self._untried(self._main)
+        last_chance = lease.ends_ms - now <= lease.length_ms // LAST_CHANCE_SHARE
+        if not self._available(untried) and (
+            (untried and not last_chance) or self._is_full(self._main.stream.endpoint, new=True)
+        ):
+            return lease.length_ms // TURN_SHARE
         if self._attempts:
             return late_ms if late_ms > lease.length_ms // OVERLOAD_SHARE else 0
         left_ms = max(0, self._latest_start_ms - now)
@@ -345,12 +365,6 @@ class HedgedStreams:
             return left_ms
         wait_ms = max(late_ms, int(self._main.stream.responsive_s() * 1000))
         return min(left_ms, wait_ms) if wait_ms > READ_S * 1000 else 0
-
-    def _others_are_replacing(self, endpoint: str) -> bool:
-        streams = [one for one in tuple(self._pool.replacements) if one.endpoint == endpoint]
-        finished = [stream for stream in streams if stream.connected]
-        self._pool.replacements.difference_update(finished)
-        return len(streams) - len(finished) >= REPLACEMENTS_MAX
 
     def _end_search(self) -> None:
         if self._search is not None:
@@ -361,36 +375,37 @@ class HedgedStreams:
     def _next_path(self, main: _Path, now: MemberMs) -> _Path | None:
         """Prefers streams that are open, and replaces a connection only if it has been silent."""
         endpoints, own = self._pool.endpoints, main.stream.endpoint
-        if self._all_tried(main):
+        if available := self._available(self._untried(main)):
+            working = filter(self._working_path, available)
+            endpoint = next(working, self._pick(now, set(endpoints) - set(available))[0])
+            self._tried.add(endpoint)
+        else:
             connecting = {one.stream.endpoint for one in self._spares if not one.stream.connected}
-            if self._tried and self._tried <= connecting:
+            if (self._tried and self._tried <= connecting) or self._is_full(own, new=True):
                 return None  # No new connection is accepted, so a further one would only wait too.
             endpoint = own
             self._tried.clear()
-        else:
-            skipped = {own, *self._tried}
-            working = (
-                name for name in endpoints if name not in skipped and self._working_path(name)
-            )
-            endpoint = next(working, self._pick(now, skipped)[0])
-            self._tried.add(endpoint)
         if len(endpoints) > 1 and (path := self._working_path(endpoint)):
             return path
         for path in self._paths():
             if path.stream.endpoint == endpoint:
                 path.stream.discard_connection()
-        path = self._open_spare(endpoint)
-        if endpoint == own:
-            self._pool.replacements.add(path.stream)
-        return path
+        return self._open_spare(endpoint)
 
     def _working_path(self, endpoint: str) -> _Path | None:
-        paths = (path for path in self._paths() if path.stream.endpoint == endpoint)
-        slow = self._now() < self._slow_until_ms
+        paths = [path for path in self._paths() if path.stream.endpoint == endpoint]
+        slow = paths and self._now() < self._slow_until_ms
         return next((path for path in paths if slow or path.silent_since_ms is None), None)
 
-    def _all_tried(self, main: _Path) -> bool:
-        return {main.stream.endpoint, *self._tried}.issuperset(self._pool.endpoints)
+    def _untried(self, main: _Path) -> list[str]:
+        tried = {main.stream.endpoint, *self._tried}
+        return [name for name in self._pool.endpoints if name not in tried]
+
+    def _available(self, endpoints: Sequence[str]) -> list[str]:
+        return [name for name in endpoints if not self._is_full(name)]
+
+    def _is_full(self, endpoint: str, *, new: bool = False) -> bool:
+        return self._pool.unanswered.is_full(endpoint, new=new)
 
     # Streams.
 
@@ -403,6 +418,9 @@ class HedgedStreams:
         skipped = {*avoid, *(name for name in endpoints if not self._pool.is_connected(name))}
         endpoint, wait_ms = endpoints.pick(now, skipped)
         return endpoints.pick(now, avoid) if wait_ms or endpoint in skipped else (endpoint, 0)
+
+    def _lease_has_ended(self, now: MemberMs) -> bool:
+        return (lease := self._lease()) is not None and now >= lease.ends_ms
 
     def _paths(self) -> list[_Path]:
         return [self._main, *self._spares] if self._main else list(self._spares)
@@ -426,7 +444,7 @@ class HedgedStreams:
 
     def _close_spare(self, path: _Path) -> None:
         self._spares.remove(path)
-        self._pool.replacements.discard(path.stream)
+        self._pool.unanswered.discard(path.stream)
         if not path.stream.connected:
             path.stream.discard_connection()  # Otherwise gRPC would go on connecting.
         path.stream.close()
@@ -441,6 +459,9 @@ class HedgedStreams:
     ) -> None:
         for heartbeat in request.beats.beats:
             heartbeat.roles_mark, path.sequence = self._roles_mark, heartbeat.sequence
+        # Waiting costs as much as an acknowledgement, and tells a patient member nothing new.
+        patient = path.waiting or now < self._slow_until_ms
+        request.beats.accept_waiting = not (patient or self._attempts)
         path.sent_ms = now
         if path.silent_since_ms is None:
             path.silent_since_ms = now
@@ -448,17 +469,22 @@ class HedgedStreams:
 
     def _make_main(self, path: _Path) -> None:
         self._spares.remove(path)
-        self._pool.replacements.discard(path.stream)
+        self._pool.unanswered.discard(path.stream)
         if self._main is not None:
             self._spares.append(self._main)
         self._main, self._returning = path, None
 
     def _replace_main(self) -> None:
         if usable := [path for path in self._spares if not self._is_dead(path)]:
-            self._make_main(min(usable, key=lambda path: path.silent_since_ms is not None))
+            self._make_main(min(usable, key=self._rank))
             self._on_connected()
         else:
             self.connect()
+
+    def _rank(self, path: _Path) -> tuple[bool, bool, int]:
+        """Lowest is best."""
+        order = [*self._pool.endpoints, path.stream.endpoint].index(path.stream.endpoint)
+        return path.silent_since_ms is not None, not path.stream.connected, order
 
     def _handle_response(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
         now, path = self._now(), self._path_of(stream)
@@ -480,11 +506,17 @@ class HedgedStreams:
             self._lease_ms = response.opened.lease.ToMilliseconds()
         if kind in ("acks", "opened"):
             self._pool.endpoints.cluster.stay_until(now + self._lease_ms)
+        was_main = path is self._main
+        late = kind == "acks" and self._lease_has_ended(now)
+        if late and now > self._recovering_until_ms + self._lease_ms:
+            self._recovering_until_ms = now + self._lease_ms
         if kind in ("roles", "opened"):
             self._roles_mark = response.roles.mark
         elif kind in ("acks", "closed"):
             self._handle_answer(path, now)
         self._on_message(response)
+        if late and path is self._main and not was_main:
+            self._on_connected()  # The releases went to the old path.
         acks = response.acks.acks
         if acks and path is self._main and acks[-1].sequence < path.sequence:
             self._expect_ack(path.sent_ms)
@@ -492,6 +524,7 @@ class HedgedStreams:
     def _handle_answer(self, path: _Path, now: MemberMs) -> None:
         """A heartbeat has reached the leader on this path."""
         path.waiting = False
+        self._pool.unanswered.discard(path.stream)
         main = self._main
         if main is not None and path is not main:
             returns = path is self._returning and now - path.sent_ms <= self._lease_ms // 6
@@ -500,10 +533,22 @@ class HedgedStreams:
             self._pool.endpoints.postpone(main.stream.endpoint)
             self._make_main(path)
         self._end_search()
-        for spare in [spare for spare in self._spares if now - spare.sent_ms > SPARE_IDLE_MS]:
-            if spare.silent_since_ms is not None and spare.stream.connected:
-                self._pool.check_connection(spare.stream.endpoint)
-            self._close_spare(spare)
+        if now >= self._check_spares_ms and path is self._main:
+            self._check_spares_ms = now + self._pool.spare_check_ms()
+            self._check_spares(path, now)
+
+    def _check_spares(self, main: _Path, now: MemberMs) -> None:
+        """Keeps one idle stream to each of the best other nodes."""
+        others = [name for name in self._pool.spare_endpoints() if name != main.stream.endpoint]
+        missing = others[: self._pool.spares]
+        for spare in self._spares[::-1]:
+            unused = now - spare.sent_ms > SPARE_IDLE_MS
+            if spare.stream.endpoint in missing and not (unused and spare.silent_since_ms):
+                missing.remove(spare.stream.endpoint)
+            elif unused:
+                self._close_spare(spare)
+        for endpoint in missing:
+            self._open_spare(endpoint)
 
     def _handle_redirect(self, path: _Path, endpoints: Sequence[str]) -> None:
         """The node is shutting down. Its stream becomes a spare, because acks may still arrive."""
@@ -512,12 +557,13 @@ class HedgedStreams:
         if path is self._main:
             other, wait_ms = self._pick(now, (leaving,))
             if not wait_ms and other != leaving:
-                self._make_main(self._open_spare(other))
+                self._make_main(self._working_path(other) or self._open_spare(other))
                 self._on_connected()
 
     def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
         now, path, main = self._now(), self._path_of(stream), self._main
         self._pool.endpoints.mark_failed(stream.endpoint, now)
+        self._pool.unanswered.discard(stream)
         if path is None:
             return
         if path is main:
@@ -530,5 +576,5 @@ class HedgedStreams:
             return
         self._close_spare(path)
         lease = self._lease()
-        if self._attempts and main and lease and now < lease.ends_ms and not self._all_tried(main):
+        if self._attempts and main and lease and now < lease.ends_ms and self._untried(main):
             self._schedule(now, lease)  # This attempt has failed, so the next need not wait.

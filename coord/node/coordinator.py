@@ -18,7 +18,7 @@ from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.engine.port import Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
+from coord.engine.port import STALLED_MS, Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
 from coord.errors import CoordError, Unavailable
 from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
@@ -428,7 +428,12 @@ class Coordinator:
             return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
         peers = [
-            PeerProgress(report.applied_index, ages_ms[name], name in voters)
+            # A peer whose disk hangs is no better for clients, however far it has come.
+            PeerProgress(
+                0 if report.sync_running_ms >= STALLED_MS else report.applied_index,
+                ages_ms[name],
+                name in voters,
+            )
             for report in self._reports.all()
             if (name := NodeName(report.node)) != self.name and name in ages_ms
         ]

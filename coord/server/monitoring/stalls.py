@@ -31,6 +31,7 @@ async def report_stalls(
         elif progress.isolated and not was_isolated:
             why = f"node {coordinator.name} hears from no majority: try another node"
             interceptor.end_sessions(Unavailable(why))
-        elif progress.idle:
+        elif progress.idle and coordinator.status().sync_running_ms < CHECK_MS:
+            # Members should not be patient with a node that waits for its own disk.
             members.report_waiting()
         was_behind, was_isolated = progress.behind, progress.isolated

@@ -46,7 +46,8 @@ class Admission:
         self._stream_opened_s = self._paused_until_s = float("-inf")
         self._priority_s = RECONNECT_PRIORITY_S
 
-        self.sessions = Quota("Session streams", per_client=STREAMS_PER_CLIENT, total=30_000)
+        # A member has a stream to each of up to three nodes.
+        self.sessions = Quota("Session streams", per_client=3 * STREAMS_PER_CLIENT, total=30_000)
         self.member_calls = Quota("open member calls", per_client=STREAMS_PER_CLIENT, total=20_000)
         self.member_commands = Quota("pending member requests", per_client=5_000, total=20_000)
         self.watches = Quota("Watch streams", per_client=STREAMS_PER_CLIENT, total=10_000)

@@ -12,6 +12,7 @@ from coord.client.binding import Answer, identity_in
 from coord.client.directory import NodeDirectory
 from coord.client.failsafe import links
 from coord.client.failsafe.addresses import Addresses
+from coord.client.hedging import Unanswered
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.client.survey import TIMEOUT_S
 from coord.core.ids import SessionId
@@ -47,7 +48,7 @@ class SimNodes(ChannelPool):
         self, member: StreamOwner, nodes: Sequence[SimNode], directory: NodeDirectory
     ) -> None:
         self._member = member
-        self.replacements = set()
+        self.unanswered = Unanswered()
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
         super().__init__(
             list(self._by_name),
@@ -60,12 +61,6 @@ class SimNodes(ChannelPool):
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return SimStream(self, self._member, endpoint, self._route(endpoint), on_message, on_end)
-
-    def keep_standbys(self) -> None:
-        """Simulated connections need no handshake, and end with their streams."""
-
-    def check_connection(self, endpoint: str) -> None:
-        """No connection outlasts its stream."""
 
     def _route(self, endpoint: str) -> SimNode:
         """A member that has never reached its cluster cannot tell it from another."""

@@ -1,15 +1,15 @@
 """Roles lost when one node fails, and recovery after all nodes have stalled.
 
 800 SDK members (--members), each with TLS connections of its own, are primaries of their own groups
-at a lease of 3 s. In each round the leader is killed, the leader is frozen, the follower with the
-most connections is frozen, and the leader's syncs take 0.75 s. Then all nodes stall for 4 s. With
+at a lease of 3 s. In each round the leader is killed, the leader is frozen, the busier follower is
+frozen, and the leader's syncs take 0.75 s. Then all nodes stall for 4 s. With
 --peers etcd, etcd gets the same faults of one node. --only chooses among the faults.
 """
 
 import asyncio
 import json
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, NamedTuple, Protocol
 
@@ -17,7 +17,7 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import ConfigError, Unavailable
 from tools.bench import node_faults
 from tools.bench.cases.members import Plan, Reports, start_generators
-from tools.bench.process_stats import MachineLoad
+from tools.bench.process_stats import MachineLoad, cpu_ms
 from tools.bench.programs import build_command
 from tools.bench.report import format_number, format_rows, print_progress
 from tools.bench.systems.base import PeerTiming
@@ -208,7 +208,7 @@ async def run_fault(
 ) -> dict[str, int]:
     node, connections = await cluster.leader(), node_faults.count_connections(cluster)
     if not fault.hits_leader:
-        node = max(cluster.nodes.keys() - {node}, key=connections.__getitem__)
+        node = await find_busiest(cluster, cluster.nodes.keys() - {node})
     lost, load = members.lost, MachineLoad()
     async with fault.inject(cluster, [node]):
         # A role that is not renewed is lost within one lease.
@@ -219,10 +219,17 @@ async def run_fault(
     await members.settle()
     return {
         "roles_lost": members.lost - lost,
-        "connections_to_node": connections[node],
         "connections": connections.total(),
         "cpu_busy_percent": busy,
     }
+
+
+async def find_busiest(cluster: LocalCluster, names: Collection[str]) -> str:
+    """Members gather on the nodes that have not failed, which shows in their CPU time."""
+    pids = {name: process.pid for name in names if (process := cluster.nodes[name].process)}
+    before_ms = {name: cpu_ms(pid) for name, pid in pids.items()}
+    await asyncio.sleep(1)
+    return max(pids, key=lambda name: cpu_ms(pids[name]) - before_ms[name])
 
 
 async def run_stall(cluster: LocalCluster, members: SdkMembers, lease_s: float) -> dict[str, float]:

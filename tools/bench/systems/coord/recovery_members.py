@@ -1,6 +1,7 @@
 """SDK members that are each the primary of their own group, for the `recovery` benchmark.
 
-They share no connection, like members on different hosts. Counts are printed when they change.
+With TLS they share no connection, like members on different hosts.
+Counts are printed when they change.
 
 Arguments: FIRST MEMBERS JOINING_S. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
 """
@@ -16,7 +17,6 @@ from dataclasses import asdict, dataclass
 import uvloop
 
 import coord
-import coord.client.channel
 
 REPORT_S = 0.1
 
@@ -57,7 +57,6 @@ async def run_member(number: int, counts: Counts) -> None:
 
 
 async def main(first: int, members: int, joining_s: float) -> None:
-    coord.client.channel.CHANNELS_PER_CONNECTION = 1
     gc.disable()  # A collection would delay all members at once.
     counts, loop = Counts(), asyncio.get_running_loop()
     async with asyncio.TaskGroup() as group:
