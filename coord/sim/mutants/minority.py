@@ -16,12 +16,15 @@ from coord.sim.patches import Patches
 
 
 def low_disk_refuses_renewals(patches: Patches) -> None:
+    """The leader also stays, as if no peer had more space. A handover would hide the refusals."""
+
     def propose(original: Callable[..., Any], self: Stepper, command: bytes) -> Any:
         if self.low_on_space:
             raise TooMuch("the disk is nearly full")
         return original(self, command)
 
     patches.wrap(Stepper, "propose", propose)
+    patches.replace(Handover, "_roomier", lambda _: [])
 
 
 def slow_disk_keeps_leader(patches: Patches) -> None:
