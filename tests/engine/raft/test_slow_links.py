@@ -120,6 +120,20 @@ def test_commits_go_on_while_a_large_request_is_on_its_way_to_the_majority(size)
     assert cluster.is_undisturbed()
 
 
+def test_transfers_do_not_wait_for_the_window():
+    cluster = Cluster(3)
+    head = cluster.wait_for_leader()
+    cluster.run(2)
+    for link in cluster.links.values():
+        link.delay_s = 0.03
+    transfers = [Command(transfer={"request_id": x * 12_000}).SerializeToString() for x in "abcd"]
+    began_s = cluster.now_s
+    for transfer in transfers:
+        cluster.propose(head, transfer)
+    cluster.until(lambda: transfers[-1] in cluster.acknowledged)
+    assert cluster.now_s - began_s < 0.12  # Less than two simulated round trips.
+
+
 def test_a_request_that_was_sent_ahead_is_dropped_with_the_leadership():
     cluster = Cluster(3)
     head, request = cluster.wait_for_leader(), Command(configure={"actor": "a" * MB})

@@ -1,0 +1,70 @@
+"""A busy event loop gets gRPC's waiting events in bulk, not one in each iteration."""
+
+import asyncio
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import grpc.aio
+import pytest
+import uvloop
+
+from coord.client.channel import open_channel
+from coord.grpc_events import prompt_events
+
+STREAMS = 900
+BUSY_S = 0.02
+
+
+async def count_iterations():
+    """The iterations of a busy loop until every stream has had a reply."""
+    opened, reply = asyncio.Semaphore(0), asyncio.Event()
+
+    async def serve(request, context):
+        opened.release()
+        await reply.wait()
+        await context.write(b"reply")
+
+    with prompt_events():
+        server = grpc.aio.server()
+    methods = {"Call": grpc.unary_stream_rpc_method_handler(serve)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Test", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    async with open_channel(f"127.0.0.1:{port}", None, {}) as channel:
+        reads = []
+        for _ in range(STREAMS):
+            reads.append(asyncio.create_task(channel.unary_stream("/Test/Call")(b"").read()))
+            await opened.acquire()
+        reply.set()
+        iterations = 0
+        while not all(read.done() for read in reads) and iterations < STREAMS // 3:
+            time.sleep(BUSY_S)  # noqa: ASYNC251 -- the other work of a busy loop
+            await asyncio.sleep(0)
+            iterations += 1
+        for read in reads:
+            read.cancel()
+    await server.stop(None)
+    return iterations
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_replies_on_many_streams_take_few_iterations(loop):
+    # In a new process, because the loops of earlier tests may still read gRPC's socket.
+    command = [sys.executable, "-m", __name__, loop]
+    root = Path(__file__).parents[1]
+    output = subprocess.run(command, cwd=root, capture_output=True, check=True, timeout=100).stdout
+    assert int(output) < STREAMS // 6
+
+
+async def test_the_loop_is_left_as_it_was():
+    loop = asyncio.get_running_loop()
+    before = loop.add_reader
+    with prompt_events(), prompt_events():
+        assert loop.add_reader != before
+    assert loop.add_reader == before
+
+
+if __name__ == "__main__":
+    print({"asyncio": asyncio, "uvloop": uvloop}[sys.argv[1]].run(count_iterations()))
