@@ -6,7 +6,6 @@ opened when a lease is at risk, and a hung or failing disk must not delay it or 
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from coord.client.channel import Tls, Token, metadata_for, read_token
 from coord.client.tls_files import TlsFiles
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
+from coord.system import monotonic_s
 
 log = sdk_logger("coord.client")
 
@@ -26,7 +26,8 @@ Result = TypeVar("Result")
 
 SHARED_READ_S = 0.2
 """When a node fails, all members of a process reload at once. One reading serves them this long."""
-_last_read: tuple[Tls | None, TlsFiles | None, float] = (None, None, 0.0)
+_last_read: tuple[int, Tls | None, TlsFiles | None, float] = (0, None, None, 0.0)
+"""The reader's id, what it read, and when."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,9 +90,11 @@ class Credentials:
 
     def _is_confirmed(self) -> bool:
         """Whether another client of this process has just read the files that this one has."""
-        tls, files, read_s = _last_read
+        reader, tls, files, read_s = _last_read
+        if reader == id(self):
+            return False
         unchanged = self._loaded_tls is not None and self._loaded_tls.files == files
-        return tls == self._tls and unchanged and time.monotonic() - read_s < SHARED_READ_S
+        return tls == self._tls and unchanged and monotonic_s() - read_s < SHARED_READ_S
 
     async def _try(self, what: str, read: Callable[[], Result]) -> Result | None:
         try:
@@ -112,7 +115,7 @@ class Credentials:
         tls, previous = self._tls, self._loaded_tls
         assert tls is not None
         files = TlsFiles.read(tls.ca, tls.cert, tls.key)
-        _last_read = tls, files, time.monotonic()
+        _last_read = id(self), tls, files, monotonic_s()
         if previous is not None:
             if files == previous.files:
                 return previous

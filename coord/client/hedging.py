@@ -27,20 +27,27 @@ class Unanswered:
 
     Their number is limited for each node, so that members make attempts only as fast as they are
     answered. If the nodes have stalled or the process is overloaded, more would add to the backlog.
-    Attempts on `new` connections count separately, since all old ones may be dead.
+    Attempts on `new` connections count separately, since all old ones may be dead. An attempt
+    counts only until `until_s`: its answer may never come, and its event loop may have ended.
     """
 
     def __init__(self) -> None:
-        self._attempts: dict[Hashable, tuple[str, bool]] = {}
+        self._attempts: dict[Hashable, tuple[str, bool, float]] = {}
 
-    def add(self, attempt: Hashable, endpoint: str, *, new: bool) -> None:
-        self._attempts[attempt] = endpoint, new
+    def add(self, attempt: Hashable, endpoint: str, *, new: bool, until_s: float) -> None:
+        self._attempts[attempt] = endpoint, new, until_s
 
     def discard(self, attempt: Hashable) -> None:
         self._attempts.pop(attempt, None)
 
-    def is_full(self, endpoint: str, *, new: bool) -> bool:
-        count = tuple(self._attempts.values()).count((endpoint, new))  # Other threads change it.
+    def is_full(self, endpoint: str, now_s: float, *, new: bool) -> bool:
+        count = 0
+        # A copy, because other threads change it.
+        for attempt, (other, is_new, until_s) in self._attempts.copy().items():
+            if now_s >= until_s:
+                self.discard(attempt)
+            elif other == endpoint and is_new == new:
+                count += 1
         return count >= (UNANSWERED_NEW_MAX if new else UNANSWERED_MAX)
 
 

@@ -584,7 +584,8 @@ class LeaseTracker:
         # Only the next Roles message confirms a Released, so resend it until then.
         if now >= self._repeat_at:
             valid = now < self.authority.until_ms
-            self._repeat_at = self._heartbeat_at if valid else now + self.lease_ms
+            sparing = self._releases and not valid
+            self._repeat_at = now + self.lease_ms if sparing else self._heartbeat_at
             limit = None if valid else REPEATED_MAX
             for slot, (term, stepping_down) in islice(self._releases.items(), limit):
                 actions.append(SendReleased(self.session, slot, term, stepping_down))

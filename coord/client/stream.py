@@ -268,10 +268,7 @@ class HedgedStreams:
             return
         if hedge:
             if path := self._next_path(main, now):
-                endpoint = path.stream.endpoint
-                self._pool.unanswered.add(
-                    path.stream, endpoint, new=endpoint == main.stream.endpoint
-                )
+                self._count_attempt(path.stream, new=path.stream.endpoint == main.stream.endpoint)
                 self._send_heartbeat(path, request, now)
             return
         self._expect_ack(now)
@@ -405,7 +402,15 @@ class HedgedStreams:
         return [name for name in endpoints if not self._is_full(name)]
 
     def _is_full(self, endpoint: str, *, new: bool = False) -> bool:
-        return self._pool.unanswered.is_full(endpoint, new=new)
+        return self._pool.unanswered.is_full(endpoint, self._pool.clock.engine_s(), new=new)
+
+    def _count_attempt(self, stream: SessionStream, *, new: bool) -> None:
+        lease = self._lease()
+        for_ms = lease.length_ms if lease else 0
+        if len(self._pool.endpoints) == 1:
+            for_ms //= TURN_SHARE  # The next connection may lead to another node.
+        until_s = self._pool.clock.engine_s() + for_ms / 1000
+        self._pool.unanswered.add(stream, stream.endpoint, new=new, until_s=until_s)
 
     # Streams.
 
@@ -419,7 +424,7 @@ class HedgedStreams:
         endpoint, wait_ms = endpoints.pick(now, skipped)
         return endpoints.pick(now, avoid) if wait_ms or endpoint in skipped else (endpoint, 0)
 
-    def _lease_has_ended(self, now: MemberMs) -> bool:
+    def _lease_has_ended(self, now: int) -> bool:
         return (lease := self._lease()) is not None and now >= lease.ends_ms
 
     def _paths(self) -> list[_Path]:
@@ -461,7 +466,9 @@ class HedgedStreams:
             heartbeat.roles_mark, path.sequence = self._roles_mark, heartbeat.sequence
         # Waiting costs as much as an acknowledgement, and tells a patient member nothing new.
         patient = path.waiting or now < self._slow_until_ms
-        request.beats.accept_waiting = not (patient or self._attempts)
+        # In a long outage, only Waiting shows that a connection need not be replaced.
+        long_outage = self._lease_has_ended(now - self._lease_ms)
+        request.beats.accept_waiting = long_outage or not (patient or self._attempts)
         path.sent_ms = now
         if path.silent_since_ms is None:
             path.silent_since_ms = now
@@ -543,7 +550,10 @@ class HedgedStreams:
         missing = others[: self._pool.spares]
         for spare in self._spares[::-1]:
             unused = now - spare.sent_ms > SPARE_IDLE_MS
-            if spare.stream.endpoint in missing and not (unused and spare.silent_since_ms):
+            if unused and spare.silent_since_ms is not None:
+                spare.stream.discard_connection()  # A new stream on it would seem to work.
+                self._close_spare(spare)
+            elif spare.stream.endpoint in missing:
                 missing.remove(spare.stream.endpoint)
             elif unused:
                 self._close_spare(spare)

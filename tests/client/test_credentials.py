@@ -11,6 +11,7 @@ import pytest
 import coord
 from coord.client import pool
 from coord.client.credentials import Credentials
+from coord.client.tls_files import TlsFiles
 from coord.config import certs
 from coord.config.access import Access, Role, token_digest
 from coord.errors import InvalidArgument, Unauthenticated, Unavailable
@@ -68,6 +69,28 @@ async def test_members_and_clients_reconnect_with_a_new_ca_and_certificate(tmp_p
             async with serving(node, address, credentials=credentials) as new:
                 assert len(await client.members("g")) == 1
                 await eventually(lambda: new.server.streams == 1)
+
+
+async def test_clients_that_reload_together_share_a_reading_and_miss_no_change(
+    tmp_path, monkeypatch
+):
+    now_s, reads, read = 0.0, [], TlsFiles.read
+    monkeypatch.setattr("coord.client.credentials.monotonic_s", lambda: now_s)
+    monkeypatch.setattr(TlsFiles, "read", lambda *paths: reads.append(paths) or read(*paths))
+    tls, _ = issue_all(tmp_path / "certs")
+    clients = [Credentials(tls, None) for _ in range(3)]
+    before = [client.channel_credentials for client in clients]
+    now_s += 1
+    reads.clear()
+    for client in clients:
+        await client.reload()
+    assert len(reads) == 1
+
+    issue_all(tmp_path / "certs")
+    now_s += 1
+    for client, old in zip(clients, before, strict=True):
+        await client.reload()
+        assert client.channel_credentials is not old
 
 
 async def test_a_renewal_does_not_interrupt_a_watch(tmp_path, monkeypatch):

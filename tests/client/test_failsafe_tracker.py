@@ -160,9 +160,10 @@ def test_a_late_acknowledgement_does_not_shorten_an_extension(primary):
 
 
 def test_a_new_term_does_not_inherit_promises(primary):
-    primary.run_until(2_000)
-    primary.handle(primary.tracker.step_down(2_000, 0))
-    primary.handle(primary.tracker.stopped(2_000, 0, TERM))
+    primary.run_until(1_900)
+    assert primary.until_ms > 2_970
+    primary.handle(primary.tracker.step_down(1_900, 0))
+    primary.handle(primary.tracker.stopped(1_900, 0, TERM))
     primary.agreeing = set()
     primary.roles({0: TERM + 1})
     assert (primary.is_primary, primary.until_ms) == (True, 2_970)

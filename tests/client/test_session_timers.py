@@ -113,9 +113,20 @@ def test_promotions_are_confirmed_in_batches_and_wait_for_the_confirmation():
     assert tracker.tick(URGENT_MS) == [SendHeartbeat(S1, 3, ((1, 2),), False)]
 
 
-def test_no_grant_is_taken_up_at_the_end_of_the_lease():
-    assert only(Promote, standby().roles(2969, S1, 1, {0: 7}))
-    assert not only(Promote, standby().roles(2970, S1, 1, {0: 7}))
+def test_no_grant_is_taken_up_while_the_lease_is_at_risk():
+    assert only(Promote, standby().roles(1969, S1, 1, {0: 7}))
+    tracker = standby()
+    actions = tracker.roles(1970, S1, 1, {0: 7})
+    assert not only(Promote, actions)
+    assert only(Promote, tracker.acked(1980, S1, sequence(actions))) == [Promote(0, 7)]
+
+
+def test_after_its_lease_a_member_repeats_a_release_once_per_lease():
+    tracker = primary()
+    tracker.tick(3000)
+    assert only(SendReleased, tracker.stopped(3000, 0, 7))
+    times = [at for at in range(4000, 13_000, 1000) if only(SendReleased, tracker.tick(at))]
+    assert times == [6000, 9000, 12_000]
 
 
 def test_a_deferred_slot_is_taken_up_later_unless_it_was_asked_back():

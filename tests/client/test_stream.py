@@ -7,8 +7,14 @@ import pytest
 from coord.api.v1 import member_pb2
 from coord.client import stream
 from coord.client.endpoints import PREFERRED_RETRY_MS, Endpoints
-from coord.client.hedging import EXPIRED_PAUSE_MS, Lease
-from coord.client.stream import REPLACEMENTS_MAX, SPARE_IDLE_MS, HedgedStreams
+from coord.client.hedging import (
+    EXPIRED_PAUSE_MS,
+    UNANSWERED_MAX,
+    UNANSWERED_NEW_MAX,
+    Lease,
+    Unanswered,
+)
+from coord.client.stream import SPARE_IDLE_MS, HedgedStreams
 from tests.client.test_endpoints import FixedRandom
 
 Response = member_pb2.SessionResponse
@@ -28,7 +34,7 @@ class FakeStream:
 
     def put(self, request):
         self.received += request.beats.beats
-        if self.endpoint in self._member.waiting:
+        if self.endpoint in self._member.waiting and request.beats.accept_waiting:
             self.reply(WAITING)
 
     def responsive_s(self):
@@ -54,16 +60,17 @@ class FakeStream:
 class Member:
     """Pool, clock, event loop and lease for one HedgedStreams. Its lease began at 0."""
 
-    def __init__(self, names, lease_ms=3000, failsafe=False):
+    def __init__(self, names, lease_ms=3000, failsafe=False, spares=0):
         self.endpoints = Endpoints(list(names), FixedRandom())
         self.clock = self
         self.now = 0
         self.opened = []
         self.hedged_at = []
         self.waiting = ""
-        """The nodes that answer each heartbeat with Waiting."""
-        self.standbys = ""
-        self.replacements = set()
+        """The nodes that answer with Waiting if a heartbeat accepts it."""
+        self.connected = ""
+        self.spares = spares
+        self.unanswered = Unanswered()
         self._timers = []
         self._sent_at = []
         self._lease = Lease(lease_ms, lease_ms, lease_ms // 3, failsafe)
@@ -90,11 +97,17 @@ class Member:
         self.opened.append(FakeStream(self, endpoint, on_message, on_end))
         return self.opened[-1]
 
-    def keep_standbys(self):
-        """They are in `standbys`."""
+    def engine_s(self):
+        return self.now / 1000
+
+    def spare_endpoints(self):
+        return list(self.endpoints)
+
+    def spare_check_ms(self):
+        return SPARE_IDLE_MS
 
     def is_connected(self, endpoint):
-        return endpoint in self.standbys
+        return endpoint in self.connected
 
     def call_later(self, wait_s, callback, *args):
         timer = SimpleNamespace(at=self.now + round(wait_s * 1000), run=lambda: callback(*args))
@@ -116,6 +129,18 @@ class Member:
         beat = member_pb2.Beat(sequence=len(self._sent_at))
         self._sent_at.append(self.now)
         self.streams.send(member_pb2.SessionRequest(beats={"beats": [beat]}), hedge=hedge)
+
+    def keep_renewing(self, main, until):
+        for at in range(self.now + 1000, until + 1, 1000):
+            self.heartbeat(at)
+            main.ack()
+
+    def others_try(self, endpoint, *, new=False):
+        """Other members of the process make as many attempts as are allowed."""
+        attempts = [object() for _ in range(UNANSWERED_NEW_MAX if new else UNANSWERED_MAX)]
+        for attempt in attempts:
+            self.unanswered.add(attempt, endpoint, new=new, until_s=60)
+        return attempts
 
     def _handle(self, response):
         for ack in response.acks.acks:
@@ -173,7 +198,7 @@ def test_the_first_path_that_answers_becomes_the_main_one(create):
 
 def test_a_node_that_is_connected_is_tried_first(create):
     member = create("abcde")
-    member.standbys = "de"
+    member.connected = "de"
     member.first.end()
     member.heartbeat(1000)
     member.run_until(1900)
@@ -182,15 +207,104 @@ def test_a_node_that_is_connected_is_tried_first(create):
 
 def test_few_members_of_a_process_wait_for_a_new_connection_to_one_node(create):
     member = create("a")
-    member.replacements |= {FakeStream(member, "a", None, None) for _ in range(REPLACEMENTS_MAX)}
-    for other in member.replacements:
-        other.connected = False
+    others = member.others_try("a", new=True)
     member.heartbeat(1000)
     member.run_until(2000)
     assert member.tried == "a"
-    other.connected = True
+    member.unanswered.discard(others[0])
     member.run_until(2200)
     assert member.tried == "aa"
+
+
+def test_a_node_with_many_unanswered_attempts_is_skipped(create):
+    member = create("abc")
+    member.others_try("b")
+    member.heartbeat(1000)
+    member.run_until(1500)
+    assert member.tried == "ac"
+
+
+def test_a_member_waits_for_its_turn_until_only_a_new_connection_can_help(create):
+    member = create("ab")
+    member.others_try("b")
+    member.heartbeat(1000)
+    member.run_until(2499)
+    assert member.tried == "a"
+    member.run_until(2700)
+    assert member.tried == "aa"
+
+
+@pytest.mark.parametrize("outcome", [FakeStream.ack, FakeStream.end])
+def test_an_attempt_counts_until_it_is_answered_or_fails(create, outcome):
+    member = create("ab")
+    member.unanswered.discard(member.others_try("b")[0])
+    member.heartbeat(1000)
+    member.run_until(1500)
+    assert member.unanswered.is_full("b", 1.5, new=False)
+    outcome(member.opened[1])
+    assert not member.unanswered.is_full("b", 1.5, new=False)
+
+
+@pytest.mark.parametrize(("names", "free_at"), [("ab", 4500), ("a", 1800)])
+def test_attempts_that_are_never_answered_do_not_block_the_process(create, names, free_at):
+    unanswered = Unanswered()
+    for _ in range(UNANSWERED_MAX):
+        abandoned = create(names)
+        abandoned.unanswered = unanswered
+        abandoned.heartbeat(1000)
+        abandoned.run_until(1500)
+    assert unanswered.is_full(names[-1], (free_at - 1) / 1000, new=names == "a")
+    assert not unanswered.is_full(names[-1], (free_at + 1) / 1000, new=names == "a")
+
+
+def test_after_an_outage_the_nodes_get_a_lease_to_catch_up(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    member.heartbeat(4000)
+    member.first.ack()
+    member.hedged_at.clear()
+    member.heartbeat(5000)
+    member.first.ack()
+    member.heartbeat(6000)
+    member.run_until(7000)
+    assert member.hedged_at == [7000]
+
+
+def test_spare_streams_stay_open_and_idle(create):
+    member = create("abcde", spares=2)
+    member.keep_renewing(member.first, until=5 * SPARE_IDLE_MS)
+    assert member.tried == "abc"
+    assert not any(one.closed or one.received for one in member.opened[1:])
+    member.first.end()
+    member.heartbeat()
+    assert (member.tried, len(member.opened[1].received)) == ("abc", 1)
+
+
+def test_a_spare_stream_that_has_ended_is_opened_again_later(create):
+    member = create("abc", spares=2)
+    member.keep_renewing(member.first, until=1000)
+    member.opened[1].end()
+    member.keep_renewing(member.first, until=SPARE_IDLE_MS)
+    assert member.tried == "abc"
+    member.keep_renewing(member.first, until=2 * SPARE_IDLE_MS)
+    assert member.tried == "abcb"
+
+
+def test_a_silent_spare_stream_is_replaced_together_with_its_connection(create):
+    member = create("ab", spares=2)
+    member.heartbeat(1000)
+    member.run_until(1500)
+    member.opened[1].ack()
+    member.keep_renewing(member.opened[1], until=3 * SPARE_IDLE_MS)
+    assert member.tried == "aba"
+    assert member.first.closed
+    assert member.first.discarded
+
+
+def test_behind_a_single_address_there_is_no_spare_stream(create):
+    member = create("a", spares=2)
+    member.keep_renewing(member.first, until=3 * SPARE_IDLE_MS)
+    assert member.tried == "a"
 
 
 def test_after_a_late_answer_silence_costs_no_further_handshake(create):
@@ -268,7 +382,7 @@ def test_after_its_lease_a_member_searches_slowly_and_gives_up_silent_streams(cr
     member.run_until(2999)
     member.run_until(3000 + 2 * EXPIRED_PAUSE_MS)
     assert member.hedged_at[3:] == [3000 + EXPIRED_PAUSE_MS, 3000 + 2 * EXPIRED_PAUSE_MS]
-    assert [one.closed for one in member.opened[:4]] == [False, True, True, True]
+    assert [one.closed for one in member.opened[:4]] == [False, True, True, False]
     assert member.tried[4:] == "bc"
 
 
@@ -285,9 +399,12 @@ def test_nodes_that_are_waiting_keep_their_connections_through_an_outage(create)
     member = create("abc")
     member.waiting = "abc"
     member.heartbeat(1000)
-    member.run_until(600_000)
-    assert member.tried == "abc"
-    assert not any(one.discarded or one.closed for one in member.opened)
+    for at in range(2000, 600_000, 1000):
+        member.heartbeat(at)
+        if at == 20_000:
+            tried = member.tried
+    assert member.tried == tried
+    assert not member.first.closed
 
 
 def test_a_connection_that_fell_silent_is_not_used_again(create):
@@ -312,7 +429,7 @@ def test_a_member_returns_to_its_preferred_node(create):
     preferred, sent = member.opened[2], len(other.received)
     assert preferred.received == other.received[-1:]
     preferred.ack()
-    for at in range(member.now, member.now + SPARE_IDLE_MS + 1001, 1000):
+    for at in range(member.now, member.now + 2 * SPARE_IDLE_MS + 1001, 1000):
         member.heartbeat(at)
         preferred.ack()
     assert (len(other.received), other.closed, other.discarded) == (sent, True, False)
