@@ -53,6 +53,20 @@ for address in sys.argv[1:]:
     # This ignores an answer from any other address.
     dns.query.udp(dns.message.make_query("a.coord.internal", "A"), address, 20, 7053)
 """
+OUTLIVES_A_LEASE = """
+import asyncio, pathlib, sys, coord
+
+async def main():
+    async with coord.Member("g", "m", endpoints=["a.test:7101"], discover=False) as member:
+        term = (await member.until_primary()).term
+        print("primary", flush=True)
+        while not pathlib.Path("moved").exists():
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(member.lease_left_ms() / 1000 + 0.5)
+        print("kept" if member.term() == term else "lost", "the term", flush=True)
+
+asyncio.run(main())
+"""
 
 
 class Machine:
@@ -176,6 +190,26 @@ async def test_own_names_on_loopback_give_a_cluster_once_the_network_is_up(machi
                 "certs/anna.key",
             )
             assert "n2" in await b.coordctl("--endpoints", endpoint, *options, "node", "list")
+
+
+async def test_a_primary_follows_its_nodes_name_to_another_address(machines, tmp_path):
+    group = '[[group]]\nname = "g"\nlease = "4s"\n'
+    configure(tmp_path, node("n1", "a.test", more='listen = "*"'), group)
+    async with machines() as (a, b):
+        await a.ip("address add 10.9.0.1/32 dev eth0", "route add 10.9.0.0/24 dev eth0")
+        await a.ip("address add 10.9.0.5/32 dev eth0")
+        await b.ip("address add 10.9.0.2/24 dev eth0")
+        a.hosts.write_text("127.0.0.1 a.test\n")
+        b.hosts.write_text("10.9.0.1 a.test\n")
+        await a.coordd("n1")
+        await b.start("member", sys.executable, "-c", OUTLIVES_A_LEASE)
+        await b.until_logged("member", "primary")
+
+        b.hosts.write_text("10.9.0.5 a.test\n")
+        await a.ip("address del 10.9.0.1/32 dev eth0")
+        (tmp_path / "moved").touch()
+        await b.until_logged("member", "the term")
+        assert "kept the term" in b.log("member")
 
 
 async def test_a_node_without_tls_does_not_choose_a_public_address(machines, tmp_path):
