@@ -263,9 +263,9 @@ def test_after_an_outage_the_nodes_get_a_lease_to_catch_up(create):
     member.heartbeat(4000)
     member.first.ack()
     member.hedged_at.clear()
-    member.heartbeat(5000)
+    member.heartbeat(4500)
     member.first.ack()
-    member.heartbeat(6000)
+    member.heartbeat(5500)
     member.run_until(7000)
     assert member.hedged_at == [7000]
 
