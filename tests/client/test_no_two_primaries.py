@@ -263,12 +263,12 @@ MUTANTS = {
         "",
     ),
     "a slot is accepted only while the lease is valid": (
-        "or now >= self._deadline",
-        "",
+        "if self._deadline - now <= self.lease_ms // 3:",
+        "if False:",
     ),
     "opening a session starts no lease": (
-        "self._reopen = None\n        self._heartbeat_at = now",
-        "self._heartbeat_at = now; self._deadline = holder_deadline_ms(now, lease_ms, drift_ppm)",
+        "self._reopen = None\n        self._heartbeat_at =",
+        "self._deadline = holder_deadline_ms(now, lease_ms, drift_ppm); self._heartbeat_at =",
     ),
     "an expired term stays lost after a late ack": (
         "if self.authority.terms and now >= self.authority.until_ms:",
