@@ -47,11 +47,10 @@ def test_most_releases_are_repeated_only_once_a_node_answers():
     now = grant_all(tracker, 0) + 3000
     for slot, term in OWNED.items():
         tracker.stopped(now, slot, term)
-    actions = tracker.tick(now + 1000)
-    assert 0 < releases(actions) <= SLOTS_MAX // 10
-    heartbeat = next(one for one in actions if isinstance(one, SendHeartbeat))
-    tracker.acked(now + 1000, b"s", heartbeat.sequence)
-    assert releases(tracker.tick(now + 2000)) == SLOTS_MAX
+    assert 0 < releases(tracker.tick(now + 3000)) <= SLOTS_MAX // 10
+    (heartbeat,) = (one for one in tracker.tick(now + 5000) if isinstance(one, SendHeartbeat))
+    tracker.acked(now + 5000, b"s", heartbeat.sequence)
+    assert releases(tracker.tick(now + 6000)) == SLOTS_MAX
 
 
 async def test_a_member_confirms_its_slots_in_batches():
