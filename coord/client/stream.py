@@ -316,6 +316,7 @@ class HedgedStreams:
 
     def _expect_ack(self, sent_ms: MemberMs) -> None:
         if self._search is None and (lease := self._lease()) is not None:
+            self._lease_ms = lease.length_ms  # A session that was handed over gets no Opened.
             first_ms = hedging.first_attempt_ms(lease, sent_ms, len(self._pool.endpoints))
             self._latest_start_ms = hedging.latest_start_ms(lease, first_ms)
             self._schedule(first_ms, lease)
