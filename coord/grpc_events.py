@@ -15,6 +15,8 @@ from functools import partial
 from typing import Any
 
 BYTES_MAX = 4096
+BYTES_KEPT = 4
+"""The loops of other threads read the same socket, so the last bytes may stand for newer events."""
 
 
 @contextmanager
@@ -45,8 +47,17 @@ def prompt_events() -> Iterator[None]:
 
 
 def _handle_all(wakeups: socket.socket, handle_events: Callable[[], object]) -> None:
-    """`handle_events` reads the last byte, and then handles every event that is queued."""
-    with suppress(BlockingIOError):  # The loops of other threads read the same socket.
-        if (surplus := len(wakeups.recv(BYTES_MAX, socket.MSG_PEEK)) - 1) > 0:
-            wakeups.recv(surplus)
+    """`handle_events` reads one byte and handles every queued event, so the bytes that were there
+    before are then surplus. That does not hold if it raises, as for an event of a closed loop."""
+    surplus = _count(wakeups) - 1
     handle_events()
+    if surplus > BYTES_KEPT and (surplus := min(surplus, _count(wakeups)) - BYTES_KEPT) > 0:
+        with suppress(BlockingIOError):
+            wakeups.recv(surplus)
+
+
+def _count(wakeups: socket.socket) -> int:
+    try:
+        return len(wakeups.recv(BYTES_MAX, socket.MSG_PEEK))
+    except BlockingIOError:
+        return 0

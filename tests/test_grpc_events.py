@@ -1,15 +1,19 @@
 """A busy event loop gets gRPC's waiting events in bulk, not one in each iteration."""
 
 import asyncio
+import select
+import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import grpc.aio
 import pytest
 import uvloop
 
+from coord import grpc_events
 from coord.client.channel import open_channel
 from coord.grpc_events import prompt_events
 
@@ -68,3 +72,24 @@ async def test_the_loop_is_left_as_it_was():
 
 if __name__ == "__main__":
     print({"asyncio": asyncio, "uvloop": uvloop}[sys.argv[1]].run(count_iterations()))
+
+
+def test_no_wakeup_is_lost_if_an_event_cannot_be_delivered():
+    events = ["closed loop"] * 20 + ["reply"]
+    delivered = []
+    wakeups, thread = socket.socketpair()
+
+    def handle_events():
+        wakeups.recv(1)
+        while events:
+            if (event := events.pop(0)) == "closed loop":
+                raise RuntimeError("Event loop is closed")
+            delivered.append(event)
+
+    with wakeups, thread:
+        wakeups.setblocking(False)
+        thread.send(b"1" * len(events))
+        while select.select([wakeups], [], [], 0)[0]:
+            with suppress(RuntimeError):
+                grpc_events._handle_all(wakeups, handle_events)
+    assert delivered == ["reply"]
