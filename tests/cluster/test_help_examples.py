@@ -227,6 +227,16 @@ def check_locks(testbed):
         run(f"coordctl group delete {group}")
 
 
+def check_overrides(testbed):
+    """This cluster has no wait to end, so `end-wait` must reach the nodes and be refused."""
+    for line in testbed.take("end-wait"):
+        code, output = invoke(line)
+        assert code == 3, f"{line}\n{output}"
+    for line in testbed.take("group delete .*--now"):
+        run("coordctl group create unused")
+        run(line.replace("payments", "unused"))
+
+
 def check_crashes(testbed, lines):
     for line in lines:
         testbed.reset()
@@ -255,6 +265,7 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noq
     check_watches(testbed)
     check_leadership(testbed)
     check_locks(testbed)
+    check_overrides(testbed)
     crashes = testbed.take("--now|drill run.*crash")
     removals = testbed.take("member remove") + testbed.take("group delete")
     creations, nodes = testbed.take("group create"), testbed.take("node (add|remove|replace)")

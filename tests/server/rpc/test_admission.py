@@ -12,6 +12,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.limits import scheduler
 from coord.limits.quota import Quota
 from coord.server import serve
+from coord.server.member.service import BACKLOG_MAX
 from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
 from tests.server.one_node import Clock
@@ -72,10 +73,10 @@ async def test_a_flood_of_heartbeats_delays_only_its_own_stream(
         admission.excess.charge("other client", 0.03)
         for _ in range(50):
             await flooding.beat(noisy)
-        await flooding.read("acks")
+        await eventually(lambda: env.node.heartbeats_received == 1 + BACKLOG_MAX)
         sequence = await calm.beat(quiet)
         assert (await calm.read("acks")).acks[0].sequence == sequence
-        assert env.node.heartbeats_received == 2
+        assert env.node.heartbeats_received == 2 + BACKLOG_MAX
         clock.ms += 1000
         await eventually(lambda: env.node.heartbeats_received == 51)
 
