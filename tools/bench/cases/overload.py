@@ -23,6 +23,7 @@ from tools.bench.process_stats import cpu_ms, rss_mb
 from tools.bench.programs import build_command
 from tools.bench.report import print_progress
 from tools.bench.systems.coord.overload_members import GROUP_SIZE, JOINING_PER_S
+from tools.bench.systems.registry import SecureCoord
 from tools.harness.secure_cluster import SecureCluster
 
 READS_PER_S = 2000
@@ -155,7 +156,7 @@ async def start_nodes(
     )
     # Unlike /tmp, /var/tmp is on a disk everywhere.
     with TemporaryDirectory(prefix="coord-bench-", dir="/var/tmp") as folder:
-        cluster = (SecureCluster if tls else LocalCluster)(Path(folder), settings=groups)
+        cluster = (SecureCoord if tls else LocalCluster)(Path(folder), settings=groups)
         async with cluster, AsyncExitStack() as stack:
             yield Overload(cluster, members, connections, stack)
 
