@@ -139,15 +139,13 @@ class Member:
         self._spare: Stream | None = None
         self._connect(number % shared.connections)
 
-    def disconnect(self) -> None:
+    def reconnect(self) -> None:
         self._reconnect_s = time.monotonic()
         for stream in (self._main, self._spare):
             if stream:
                 stream.close()
         self._main = self._spare = None
         self._cancel_hedge()
-
-    def reconnect(self) -> None:
         self._connect(self.number % self.shared.connections + 1)
 
     def replace(self, ended: Stream) -> None:
@@ -312,18 +310,14 @@ async def main(count: int, connections: int) -> None:
     members: list[Member] = []
     gc.disable()  # A collection would delay all members at once.
 
-    async def reconnect_all() -> None:
+    def reconnect_all() -> None:
         for member in members:
-            member.disconnect()
+            member.reconnect()
         # This process does all members' handshakes. That time must not count against the nodes.
         shared.answered_s = [time.monotonic() + RECONNECT_GRACE_S] * len(shared.endpoints)
-        shared.disconnect()
-        for first in range(connections):
-            for member in members[first::connections]:
-                member.reconnect()
-            await asyncio.sleep(0)  # Otherwise the nodes would be idle until the last had started.
+        shared.disconnect()  # Before the new streams start, in the next iteration of the loop.
 
-    loop.add_signal_handler(signal.SIGUSR1, lambda: shared.spawn(reconnect_all()))
+    loop.add_signal_handler(signal.SIGUSR1, reconnect_all)
     reporting = asyncio.create_task(shared.report())
     # For at least a second, so that heartbeats are spread evenly.
     started_s, per_s = loop.time(), min(count, JOINING_PER_S)
