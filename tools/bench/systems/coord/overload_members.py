@@ -26,7 +26,7 @@ from coord.api.v1 import member_pb2, types_pb2
 from coord.client import hedging
 from coord.client.cadence import heartbeat_wait_ms
 from coord.client.endpoints import BACKOFF_MS
-from coord.client.stream import READ_S, SPARE_IDLE_MS, UNSENT_MAX
+from coord.client.stream import READ_S, SPARE_IDLE_MS, TURN_SHARE, UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
 
 GROUP_SIZE = 4
@@ -50,6 +50,7 @@ class Shared:
         self.stream_errors: Counter[str] = Counter()
         self.answered_s = [0.0] * len(self.endpoints)
         """When each node last sent a message to any member."""
+        self.unanswered = hedging.Unanswered()
         self.peaks: dict[str, float] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -59,6 +60,9 @@ class Shared:
             self.counts["connections"] += 1
             self._channels[key] = open_channel(self.endpoints[node], self._credentials)
         return self._channels[key]
+
+    def has_channel(self, member: int, node: int) -> bool:
+        return (member % self.connections, node) in self._channels
 
     def disconnect(self) -> None:
         channels, self._channels = self._channels, {}
@@ -246,8 +250,15 @@ class Member:
         if (late or answering) and self._latest_hedge_s - now_s > READ_S:
             self._hedge_in(min(half_s / 2, self._latest_hedge_s - now_s))
         elif self._main and self._session:
+            shared = self.shared
+            node = (self._main.node + 1) % len(shared.endpoints)
+            endpoint, new = shared.endpoints[node], not shared.has_channel(self.number, node)
+            if shared.unanswered.is_full(endpoint, now_s, new=new):
+                self._hedge_in(self._lease_s / TURN_SHARE)
+                return
+            shared.unanswered.add(self, endpoint, new=new, until_s=now_s + self._lease_s)
             self._hedge_in(self._heartbeat_s)
-            self._spare = self._spare or Stream(self, self._main.node + 1)
+            self._spare = self._spare or Stream(self, node)
             self._send_heartbeat(self._spare)
         else:
             self._hedge = None
@@ -269,6 +280,7 @@ class Member:
             shared.counts["joined"] += 1
         self._deadline_s = sent_s + self._lease_s
         self._failures = 0
+        shared.unanswered.discard(self)
         self._cancel_hedge()
         if self._taken_from is not None and sequence >= self._taken_from:
             self._taken_from = None
