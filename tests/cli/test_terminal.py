@@ -139,7 +139,8 @@ def test_a_table_fits_and_keeps_every_word(rows, width):
     cells = [([Cell(text, "red") for text in row[:3]], row[3]) for row in rows]
     shown = click.unstyle("\n".join(render_table(["NAME", ">LEASE LEFT", "WHY"], cells, width)))
     assert widest(shown) <= width
-    assert {word for row in rows for text in row for word in text.split()} <= {*shown.split()}
+    texts = [text for row in rows for text in row if text != "-"]  # That marks an empty cell.
+    assert {word for text in texts for word in text.split()} <= {*shown.split()}
 
 
 def help_pages(context):
