@@ -287,10 +287,7 @@ def format_headline(records: Records) -> str:
             value("outage.failed_requests"),
             "",
         ],
-        "roles lost by 800 primaries in 12 faults of one node": [
-            value("recovery.roles_lost"),
-            f"etcd {value('recovery.etcd.roles_lost')}, at five times the lease",
-        ],
+        "roles lost by 800 primaries in 12 faults of one node": [value("recovery.roles_lost"), ""],
         "CPU per heartbeat, 1,000 members, TLS": compare(
             "members-tls.{}.cpu_ms_per_heartbeat", etcd, "ms"
         ),
