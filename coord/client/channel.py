@@ -71,6 +71,9 @@ MEMBER_OPTIONS: Options = {
     # costs a node as much as the heartbeat itself.
     "grpc.http2.bdp_probe": 0,
     "grpc.http2.lookahead_bytes": 1 << 20,
+    # Both cost CPU for every message. The SDK repeats failed calls itself.
+    "grpc.enable_retries": 0,
+    "grpc.enable_channelz": 0,
 }
 """For connections that carry heartbeats."""
 NEW_CONNECTION: Options = {

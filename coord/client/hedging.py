@@ -29,6 +29,9 @@ class Unanswered:
     answered. If the nodes have stalled or the process is overloaded, more would add to the backlog.
     Attempts on `new` connections count separately, since all old ones may be dead. An attempt
     counts only until `until_s`: its answer may never come, and its event loop may have ended.
+
+    Replacing a member's last stream counts as an attempt too. Above the limit, the member waits
+    while more than half of its lease is left, so that the leases that end first are renewed first.
     """
 
     def __init__(self) -> None:
@@ -41,14 +44,14 @@ class Unanswered:
         self._attempts.pop(attempt, None)
 
     def is_full(self, endpoint: str, now_s: float, *, new: bool) -> bool:
-        count = 0
+        room = UNANSWERED_NEW_MAX if new else UNANSWERED_MAX
         # A copy, because other threads change it.
         for attempt, (other, is_new, until_s) in self._attempts.copy().items():
             if now_s >= until_s:
                 self.discard(attempt)
-            elif other == endpoint and is_new == new:
-                count += 1
-        return count >= (UNANSWERED_NEW_MAX if new else UNANSWERED_MAX)
+            elif other == endpoint and is_new == new and not (room := room - 1):
+                return True
+        return False
 
 
 class Lease(NamedTuple):

@@ -241,7 +241,8 @@ class LeaseTracker:
         self._sending = False
         self._heartbeat_at = self._last_heartbeat_at = MemberMs(0)
         self._confirmed_at = MemberMs(-URGENT_MS)
-        self._repeat_at = MemberMs(0)
+        self._repeat_at: MemberMs | None = MemberMs(0)
+        """When releases are sent again. None: one lease after the next acknowledgement."""
         self._opened_at = MemberMs(0)
         self._promise_ends_at: MemberMs | None = None
         self._warned = False
@@ -335,6 +336,8 @@ class LeaseTracker:
                 if self._unconfirmed.get(slot) == term:
                     del self._unconfirmed[slot]
             self._warned = self._warned and until - now <= self.lease_ms // 3
+            if self._repeat_at is None:
+                self._repeat_at = now + self.lease_ms
         return actions + self._due(now)
 
     def roles(
@@ -496,7 +499,7 @@ class LeaseTracker:
                 why = f"{why}, and {detail}"
             actions += self._give_up(now, list(self.authority.terms), why)
             # After an outage, the nodes have to catch up with the releases of all members.
-            self._repeat_at = now + self.lease_ms
+            self._repeat_at = None
         return actions
 
     def _due(self, now: MemberMs) -> list[Action]:
@@ -582,7 +585,7 @@ class LeaseTracker:
             wait_ms = heartbeat_wait_ms(int(now) + self.wall_offset_ms, wait_ms)
         self._heartbeat_at = now + wait_ms
         # Only the next Roles message confirms a Released, so resend it until then.
-        if now >= self._repeat_at:
+        if self._repeat_at is not None and now >= self._repeat_at:
             valid = now < self.authority.until_ms
             sparing = self._releases and not valid
             self._repeat_at = now + self.lease_ms if sparing else self._heartbeat_at

@@ -193,6 +193,10 @@ class _Path:
     """When the first heartbeat was sent that no message has followed."""
     waiting: bool = False
     """The node has sent Waiting since its last acknowledgement."""
+    answered: bool = False
+    """Any message has arrived."""
+    held: member_pb2.SessionRequest | None = None
+    """A heartbeat to send as soon as a message arrives."""
 
 
 class HedgedStreams:
@@ -251,11 +255,16 @@ class HedgedStreams:
         self._retry = None
         if self._closed or self._main is not None:
             return
-        endpoint, wait_ms = self._pick(self._now())
+        now, lease = self._now(), self._lease()
+        endpoint, wait_ms = self._pick(now)
+        if lease is not None and self._is_full(endpoint):
+            slack_ms = lease.ends_ms - lease.length_ms // 2 - now
+            wait_ms = max(wait_ms, min(lease.length_ms // TURN_SHARE, slack_ms))
         if wait_ms:
             self._retry = asyncio.get_running_loop().call_later(wait_ms / 1000, self.connect)
             return
         self._main = self._open(endpoint)
+        self._count_attempt(self._main.stream, new=False)
         self._on_connected()
 
     def send(self, request: member_pb2.SessionRequest, *, hedge: bool = False) -> None:
@@ -272,6 +281,9 @@ class HedgedStreams:
                 self._send_heartbeat(path, request, now)
             return
         self._expect_ack(now)
+        if self._should_hold(main, now):
+            main.held = request
+            return
         self._send_heartbeat(main, request, now)
         if not self._attempts:
             preferred = self._pool.endpoints.preferred_to_retry(main.stream.endpoint, now)
@@ -460,6 +472,17 @@ class HedgedStreams:
         silent = since_ms is not None and now - since_ms > self._lease_ms // 2
         return silent and now >= self._slow_until_ms
 
+    def _should_hold(self, path: _Path, now: MemberMs) -> bool:
+        """Whether the next heartbeat waits for an answer to the last. A node that is busy with new
+        streams or has stalled would have to read and acknowledge both. At most every second one
+        is held, because a node may drop heartbeats when the leader changes."""
+        if path.silent_since_ms is None or path.held is not None:
+            return False
+        lease = self._lease()
+        return (
+            lease is not None and not lease.failsafe and (not path.answered or now >= lease.ends_ms)
+        )
+
     def _send_heartbeat(
         self, path: _Path, request: member_pb2.SessionRequest, now: MemberMs
     ) -> None:
@@ -470,7 +493,7 @@ class HedgedStreams:
         # In a long outage, only Waiting shows that a connection need not be replaced.
         long_outage = self._lease_has_ended(now - self._lease_ms)
         request.beats.accept_waiting = long_outage or not (patient or self._attempts)
-        path.sent_ms = now
+        path.sent_ms, path.held = now, None
         if path.silent_since_ms is None:
             path.silent_since_ms = now
         path.stream.put(request)
@@ -479,6 +502,7 @@ class HedgedStreams:
         self._spares.remove(path)
         self._pool.unanswered.discard(path.stream)
         if self._main is not None:
+            self._main.held = None
             self._spares.append(self._main)
         self._main, self._returning = path, None
 
@@ -502,8 +526,10 @@ class HedgedStreams:
         if path is self._main and since_ms is not None and now - since_ms > self._lease_ms // 6:
             self._slow_until_ms = now + SLOW_LEASES * self._lease_ms
         kind = response.WhichOneof("kind")
+        path.answered, path.waiting = True, path.waiting or kind == "waiting"
+        if path.held is not None:
+            self._send_heartbeat(path, path.held, now)
         if kind == "waiting":
-            path.waiting = True
             return
         if kind == "redirect":
             self._handle_redirect(path, response.redirect.endpoints)
@@ -543,7 +569,8 @@ class HedgedStreams:
         self._end_search()
         if now >= self._check_spares_ms and path is self._main:
             self._check_spares_ms = now + self._pool.spare_check_ms()
-            self._check_spares(path, now)
+            if now >= self._slow_until_ms:  # Busy nodes must not get handshakes that can wait.
+                self._check_spares(path, now)
 
     def _check_spares(self, main: _Path, now: MemberMs) -> None:
         """Keeps one idle stream to each of the best other nodes."""

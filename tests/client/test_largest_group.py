@@ -47,7 +47,7 @@ def test_most_releases_are_repeated_only_once_a_node_answers():
     now = grant_all(tracker, 0) + 3000
     for slot, term in OWNED.items():
         tracker.stopped(now, slot, term)
-    assert 0 < releases(tracker.tick(now + 3000)) <= SLOTS_MAX // 10
+    assert 0 < releases(tracker.stream_lost(now + 3000)) <= SLOTS_MAX // 10
     (heartbeat,) = (one for one in tracker.tick(now + 5000) if isinstance(one, SendHeartbeat))
     tracker.acked(now + 5000, b"s", heartbeat.sequence)
     assert releases(tracker.tick(now + 6000)) == SLOTS_MAX

@@ -121,12 +121,15 @@ def test_no_grant_is_taken_up_while_the_lease_is_at_risk():
     assert only(Promote, tracker.acked(1980, S1, sequence(actions))) == [Promote(0, 7)]
 
 
-def test_after_its_lease_a_member_repeats_a_release_once_per_lease():
+def test_after_its_lease_a_member_repeats_a_release_a_lease_after_the_nodes_answer():
     tracker = primary()
     tracker.tick(3000)
     assert only(SendReleased, tracker.stopped(3000, 0, 7))
-    times = [at for at in range(4000, 13_000, 1000) if only(SendReleased, tracker.tick(at))]
-    assert times == [6000, 9000, 12_000]
+    assert not any(only(SendReleased, tracker.tick(at)) for at in range(4000, 13_000, 1000))
+    (heartbeat,) = only(SendHeartbeat, tracker.tick(13_000))
+    tracker.acked(13_000, S1, heartbeat.sequence)
+    times = [at for at in range(14_000, 23_000, 1000) if only(SendReleased, tracker.tick(at))]
+    assert times == [16_000, 19_000, 22_000]
 
 
 def test_a_deferred_slot_is_taken_up_later_unless_it_was_asked_back():

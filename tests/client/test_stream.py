@@ -260,7 +260,7 @@ def test_attempts_that_are_never_answered_do_not_block_the_process(create, names
 def test_after_an_outage_the_nodes_get_a_lease_to_catch_up(create):
     member = create("abc")
     member.heartbeat(1000)
-    member.heartbeat(4000)
+    member.run_until(4000)
     member.first.ack()
     member.hedged_at.clear()
     member.heartbeat(4500)
@@ -268,6 +268,63 @@ def test_after_an_outage_the_nodes_get_a_lease_to_catch_up(create):
     member.heartbeat(5500)
     member.run_until(7000)
     assert member.hedged_at == [7000]
+
+
+@pytest.mark.parametrize(("failsafe", "sent"), [(False, 4), (True, 6)])
+def test_after_its_lease_a_member_sends_a_silent_node_every_second_heartbeat(
+    create, failsafe, sent
+):
+    member = create("a", failsafe=failsafe)
+    for at in range(1000, 6001, 1000):
+        member.heartbeat(at)
+    assert len(member.first.received) == sent
+
+
+@pytest.mark.parametrize("answer", [FakeStream.ack, lambda stream: stream.reply(WAITING)])
+def test_a_second_heartbeat_waits_for_the_first_answer_on_a_new_stream(create, answer):
+    member = create("ab")
+    member.first.end()
+    member.heartbeat(0)
+    member.heartbeat(1000)
+    new = member.opened[1]
+    assert len(new.received) == 1
+    answer(new)
+    assert [beat.sequence for beat in new.received] == [0, 1]
+
+
+def test_the_replacement_of_the_last_stream_counts_as_an_attempt(create):
+    member = create("ab")
+    member.unanswered.discard(member.others_try("b")[0])
+    member.first.end()
+    assert member.tried == "ab"
+    assert member.unanswered.is_full("b", 0, new=False)
+
+
+@pytest.mark.parametrize(("answered", "opened_at"), [(True, 600), (False, 1500)])
+def test_while_many_reconnect_a_member_waits_for_at_most_half_of_its_lease(
+    create, answered, opened_at
+):
+    member = create("ab")
+    others = member.others_try("b")
+    member.others_try("a")
+    member.first.end()
+    member.run_until(400)
+    if answered:
+        member.unanswered.discard(others[0])
+    member.run_until(opened_at - 1)
+    assert member.tried == "a"
+    member.run_until(opened_at)
+    assert member.tried == "ab"
+
+
+def test_no_spare_stream_is_opened_while_answers_are_late(create):
+    member = create("abc", spares=2)
+    member.heartbeat(0)
+    member.run_until(600)
+    member.first.ack()
+    assert member.tried == "a"
+    member.keep_renewing(member.first, until=2 * SPARE_IDLE_MS)
+    assert member.tried == "abc"
 
 
 def test_spare_streams_stay_open_and_idle(create):
