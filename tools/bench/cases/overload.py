@@ -1,7 +1,7 @@
 """Roles lost and memory growth under read overload.
 
 1,000 members (--members), with a stream each on 100 TLS connections (--streams), send heartbeats
-while a viewer reads from the leader 2,000 times a second. Halfway through, all members reconnect at
+while a viewer reads from the leader 2,000 times a second. Halfway through, all connections break at
 once. With --rounds, losses and elections are added up, and the other figures are those of the round
 in which a lease came closest to its end.
 """

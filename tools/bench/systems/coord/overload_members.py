@@ -1,8 +1,7 @@
 """Members with a stream each that retry and change nodes as the SDK does, but use less CPU.
 
 Arguments: MEMBERS CONNECTIONS. Reads COORD_ENDPOINTS, and for TLS COORD_CA and COORD_TOKEN. On
-SIGUSR1 all members close their connections and open new ones. Counts are printed ten times a
-second.
+SIGUSR1 all connections break. Counts are printed ten times a second.
 """
 
 import asyncio
@@ -11,6 +10,7 @@ import json
 import os
 import random
 import signal
+import socket
 import sys
 import time
 from collections import Counter
@@ -33,7 +33,6 @@ GROUP_SIZE = 4
 """So a quarter of the members are primaries."""
 JOINING_PER_S = 200
 REPORT_S = 0.1
-RECONNECT_GRACE_S = 1.0
 SESSION = "/coord.api.v1.MemberService/Session"
 
 
@@ -61,14 +60,6 @@ class Shared:
             self._channels[key] = open_channel(self.endpoints[node], self._credentials)
         return self._channels[key]
 
-    def has_channel(self, member: int, node: int) -> bool:
-        return (member % self.connections, node) in self._channels
-
-    def disconnect(self) -> None:
-        channels, self._channels = self._channels, {}
-        for channel in channels.values():
-            self.spawn(channel.close())
-
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self.tasks.add(task)
@@ -93,12 +84,18 @@ class Stream:
     def __init__(self, member: "Member", node: int) -> None:
         self.node = node % len(member.shared.endpoints)
         self.used_s = time.monotonic()
-        self._member = member
+        self._answered = False
+        self._held: member_pb2.SessionRequest | None = None
+        self._member, self._used = member, False
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue(UNSENT_MAX)
         self._task = member.shared.spawn(self._run(member.shared))
 
     def send(self, request: member_pb2.SessionRequest) -> None:
-        self.used_s = time.monotonic()
+        """As in the SDK, a second heartbeat waits for a new stream's first answer."""
+        if self._used and not self._answered and self._held is None and request.HasField("beats"):
+            self._held = request
+            return
+        self.used_s, self._used, self._held = time.monotonic(), True, None
         with suppress(asyncio.QueueFull):
             self._unsent.put_nowait(request.SerializeToString())
 
@@ -113,6 +110,9 @@ class Stream:
         writing = asyncio.create_task(write_all(call, self._unsent))
         try:
             async for message in call:
+                self._answered = True
+                if self._held is not None:
+                    self.send(self._held)
                 self._member.handle(self, member_pb2.SessionResponse.FromString(message))
         except grpc.aio.AioRpcError as error:
             shared.stream_errors[error.code().name] += 1
@@ -137,20 +137,12 @@ class Member:
         self._taken_from: int | None = None
         """The first heartbeat to confirm the term, until that or a later one is acknowledged."""
         self._lost = False
-        self._reconnect_s: float | None = None
+        self.disconnected_s: float | None = None
         self._hedge: asyncio.TimerHandle | None = None
+        self._next_tick: asyncio.TimerHandle | None = None
         self._main: Stream | None = None
         self._spare: Stream | None = None
         self._connect(number % shared.connections)
-
-    def reconnect(self) -> None:
-        self._reconnect_s = time.monotonic()
-        for stream in (self._main, self._spare):
-            if stream:
-                stream.close()
-        self._main = self._spare = None
-        self._cancel_hedge()
-        self._connect(self.number % self.shared.connections + 1)
 
     def replace(self, ended: Stream) -> None:
         if ended is self._spare:
@@ -191,24 +183,37 @@ class Member:
                 self._session = b""
 
     def _connect(self, node: int) -> None:
-        if self._main is None:
+        now_s, endpoints = time.monotonic(), self.shared.endpoints
+        wait_s = min(self._lease_s / TURN_SHARE, self._deadline_s - self._lease_s / 2 - now_s)
+        endpoint = endpoints[node % len(endpoints)]
+        if wait_s > READ_S and self.shared.unanswered.is_full(endpoint, now_s, new=False):
+            self._loop.call_later(wait_s, self._connect, node)
+        elif self._main is None:
             self._main = Stream(self, node)
+            self._count_attempt(self._main.node)
             self._resume()
+
+    def _count_attempt(self, node: int) -> None:
+        until_s = time.monotonic() + self._lease_s
+        self.shared.unanswered.add(self, self.shared.endpoints[node], new=False, until_s=until_s)
 
     def _resume(self) -> None:
         if self._session:
-            self._send_heartbeat(self._main)
+            self._tick()
         elif self._main and not self._lost:
             group, name = f"group-{self.number // GROUP_SIZE}", f"member-{self.number}"
             request = member_pb2.Open(group=group, member=name, request_id=name)
             self._main.send(member_pb2.SessionRequest(open=request))
 
     def _tick(self) -> None:
+        """As in the SDK, a heartbeat on a new stream starts a new interval."""
         self._check_lease()
+        if self._next_tick:
+            self._next_tick.cancel()
         if self._session:
             self._send_heartbeat(self._main)
             wait_ms = heartbeat_wait_ms(int(1000 * time.time()), round(1000 * self._heartbeat_s))
-            self._loop.call_later(wait_ms / 1000, self._tick)
+            self._next_tick = self._loop.call_later(wait_ms / 1000, self._tick)
 
     def _send_heartbeat(self, stream: Stream | None) -> None:
         if stream is None:
@@ -250,13 +255,11 @@ class Member:
         if (late or answering) and self._latest_hedge_s - now_s > READ_S:
             self._hedge_in(min(half_s / 2, self._latest_hedge_s - now_s))
         elif self._main and self._session:
-            shared = self.shared
-            node = (self._main.node + 1) % len(shared.endpoints)
-            endpoint, new = shared.endpoints[node], not shared.has_channel(self.number, node)
-            if shared.unanswered.is_full(endpoint, now_s, new=new):
+            node = (self._main.node + 1) % len(self.shared.endpoints)
+            if self.shared.unanswered.is_full(self.shared.endpoints[node], now_s, new=False):
                 self._hedge_in(self._lease_s / TURN_SHARE)
                 return
-            shared.unanswered.add(self, endpoint, new=new, until_s=now_s + self._lease_s)
+            self._count_attempt(node)
             self._hedge_in(self._heartbeat_s)
             self._spare = self._spare or Stream(self, node)
             self._send_heartbeat(self._spare)
@@ -284,10 +287,10 @@ class Member:
         self._cancel_hedge()
         if self._taken_from is not None and sequence >= self._taken_from:
             self._taken_from = None
-        if self._reconnect_s is not None and sent_s >= self._reconnect_s:
+        if self.disconnected_s is not None and sent_s >= self.disconnected_s:
             shared.counts["reconnected"] += 1
-            shared.record_peak("reconnect_ms", now_s - self._reconnect_s)
-            self._reconnect_s = None
+            shared.record_peak("reconnect_ms", now_s - self.disconnected_s)
+            self.disconnected_s = None
         if stream is self._spare:
             self._main, self._spare = self._spare, self._main
         elif self._spare and now_s - self._spare.used_s > SPARE_IDLE_MS / 1000:
@@ -317,19 +320,25 @@ class Member:
             self.shared.counts["primaries_lost"] += bool(self._term)
 
 
+def break_connections() -> None:
+    """Ends this process's TCP connections without gRPC's knowledge, as a proxy's restart does."""
+    for name in os.listdir("/proc/self/fd"):
+        with suppress(OSError), socket.fromfd(int(name), socket.AF_INET, socket.SOCK_STREAM) as own:
+            if own.getsockopt(socket.SOL_SOCKET, socket.SO_PROTOCOL) == socket.IPPROTO_TCP:
+                own.shutdown(socket.SHUT_RDWR)
+
+
 async def main(count: int, connections: int) -> None:
     shared, loop = Shared(connections), asyncio.get_running_loop()
     members: list[Member] = []
     gc.disable()  # A collection would delay all members at once.
 
-    def reconnect_all() -> None:
+    def disconnect_all() -> None:
         for member in members:
-            member.reconnect()
-        # This process does all members' handshakes. That time must not count against the nodes.
-        shared.answered_s = [time.monotonic() + RECONNECT_GRACE_S] * len(shared.endpoints)
-        shared.disconnect()  # Before the new streams start, in the next iteration of the loop.
+            member.disconnected_s = time.monotonic()
+        break_connections()
 
-    loop.add_signal_handler(signal.SIGUSR1, reconnect_all)
+    loop.add_signal_handler(signal.SIGUSR1, disconnect_all)
     reporting = asyncio.create_task(shared.report())
     # For at least a second, so that heartbeats are spread evenly.
     started_s, per_s = loop.time(), min(count, JOINING_PER_S)
