@@ -1,5 +1,6 @@
 """Maps each session to the stream on which its member gets updates from this node."""
 
+from math import inf
 from typing import Final
 
 from coord.core.ids import SessionId
@@ -59,6 +60,12 @@ class StreamRegistry:
         """The number of the stream's sessions that are live in this node's state."""
         handles = self._coordinator.state.handles
         return sum(session in handles for session in self._sessions_of.get(stream, ()))
+
+    def longest_lease_ms(self, stream: MemberStream) -> float:
+        """Of the stream's sessions. Infinite if one has not started in this node's state."""
+        state = self._coordinator.state
+        handles = (state.handles.get(session) for session in self._sessions_of.get(stream, ()))
+        return max((state.sessions[one].ttl_ms if one else inf for one in handles), default=0)
 
     def remove_session(self, stream: MemberStream, session: SessionId) -> None:
         """Called when the session has ended."""

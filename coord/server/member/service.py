@@ -15,6 +15,7 @@ import logging
 from collections.abc import Coroutine, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from math import inf
 from typing import Any, Final
 
 import grpc.aio
@@ -25,6 +26,7 @@ from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
+from coord.node.progress import fallen_behind
 from coord.ports import Clock, RandomSource
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
@@ -54,12 +56,15 @@ COMMAND_BYTES: Final = 2048
 
 @dataclass(slots=True)
 class _Tasks:
-    """A stream's requests that are not answered yet."""
+    """A stream's own task, and its requests that are not answered yet."""
 
+    stream: asyncio.Task[Any]
     all: set[asyncio.Task[None]] = field(default_factory=set)
     urgent: set[asyncio.Task[None]] = field(default_factory=set)
     """Releases and closes."""
     backlog: int = 0
+    received_s: float = -inf
+    """When the last message arrived."""
 
 
 class MemberService(member_pb2_grpc.MemberServiceServicer):
@@ -112,6 +117,17 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         for outbox in self._streams:
             outbox.check_waiting()
 
+    def idle_streams(self) -> set[asyncio.Task[Any]]:
+        """The tasks of the streams that members keep as spares: they wait for nothing, and their
+        sessions' heartbeats go elsewhere."""
+        now_s = self._admission.clock.engine_s()
+        return {
+            tasks.stream
+            for outbox, tasks in self._streams.items()
+            if not tasks.all
+            and 1000 * (now_s - tasks.received_s) > self._registry.longest_lease_ms(outbox) / 2
+        }
+
     async def flush(self, timeout_ms: int) -> None:
         """Waits until all queued messages have been written, or for `timeout_ms`."""
         for _ in range(0, timeout_ms, 10):
@@ -163,7 +179,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             on_closed=lambda session: self._registry.remove_session(outbox, session),
             write_queue=self._write_queue,
         )
-        tasks = self._streams[outbox] = _Tasks()
+        tasks = self._streams[outbox] = _Tasks(task)
         self._admission.session_stream_opened()
         writer = asyncio.create_task(_write(outbox, context))
         try:
@@ -196,6 +212,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         raw = await context.read()
         if not isinstance(raw, bytes):
             return False
+        if self._coordinator.progress.behind:  # The stream was idle when the others were ended.
+            raise fallen_behind(self._coordinator.name)
         admission = self._admission
         if len(raw) <= LARGE_BYTES or len(raw) <= BYTES_PER_SESSION * self._registry.count_live(
             outbox
@@ -219,7 +237,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     ) -> member_pb2.SessionRequest | None:
         """Handles a message with heartbeats. Returns any other message."""
         clock, share = self._admission.clock, self._admission.excess
-        started_s = clock.engine_s()
+        tasks = self._streams[outbox]
+        tasks.received_s = started_s = clock.engine_s()
         request = parse(member_pb2.SessionRequest, raw)
         if not request.HasField("beats"):
             return request
@@ -233,7 +252,6 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             outbox.allow_waiting()
         renewals, excess = self._renewals.split(beats[:])
         await self._submit_heartbeats(renewals, outbox)
-        tasks = self._streams[outbox]
         if excess is None:
             tasks.backlog = max(0, tasks.backlog - 1)
         elif count == 1 and tasks.backlog < BACKLOG_MAX:

@@ -18,7 +18,8 @@ async def report_stalls(
     """Runs until it is cancelled.
 
     An isolated node ends its streams only once, and accepts new ones. Otherwise members would never
-    stop reconnecting while no majority exists.
+    stop reconnecting while no majority exists. Idle streams stay open: ending them would cost
+    every member CPU time just when it has to find another node.
     """
     progress = coordinator.progress
     was_behind = was_isolated = False
@@ -27,10 +28,10 @@ async def report_stalls(
         coordinator.check_progress()
         if progress.behind and not was_behind:
             log.warning("this node does not keep up with the others, and sends its clients to them")
-            interceptor.end_calls(fallen_behind(coordinator.name))
+            interceptor.end_calls(fallen_behind(coordinator.name), members.idle_streams())
         elif progress.isolated and not was_isolated:
             why = f"node {coordinator.name} hears from no majority: try another node"
-            interceptor.end_sessions(Unavailable(why))
+            interceptor.end_sessions(Unavailable(why), members.idle_streams())
         elif progress.idle and coordinator.status().sync_running_ms < CHECK_MS:
             # Members should not be patient with a node that waits for its own disk.
             members.report_waiting()

@@ -9,7 +9,7 @@ An unexpected exception is logged, and the caller only gets a reference.
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Hashable
 from contextlib import aclosing
 from copy import copy
 from dataclasses import dataclass
@@ -149,16 +149,16 @@ class Interceptor:
             except Unavailable as error:
                 self._end_stream(task, error)
 
-    def end_sessions(self, error: Unavailable) -> None:
-        """Ends the Session streams."""
+    def end_sessions(self, error: Unavailable, keep: Container[asyncio.Task[Any]] = ()) -> None:
+        """Ends the Session streams, except those whose tasks are in `keep`."""
         for task, (method, _) in self._open_streams.items():
-            if method.request_type is member_pb2.SessionRequest:
+            if method.request_type is member_pb2.SessionRequest and task not in keep:
                 self._end_stream(task, error)
 
-    def end_calls(self, error: Unavailable) -> None:
-        """Ends Session and Watch streams with `error`, and changes with OutcomeUnknown."""
+    def end_calls(self, error: Unavailable, keep: Container[asyncio.Task[Any]] = ()) -> None:
+        """As `end_sessions`, but also ends Watch streams, and changes with OutcomeUnknown."""
         for task, (method, _) in self._open_streams.items():
-            if not method.public:
+            if not method.public and task not in keep:
                 self._end_stream(task, error)
         for task in self._running_changes:
             task.cancel()
