@@ -43,6 +43,9 @@ class Unanswered:
     def discard(self, attempt: Hashable) -> None:
         self._attempts.pop(attempt, None)
 
+    def any(self, now_s: float) -> bool:
+        return any(now_s < until_s for _, _, until_s in self._attempts.copy().values())
+
     def is_full(self, endpoint: str, now_s: float, *, new: bool) -> bool:
         room = UNANSWERED_NEW_MAX if new else UNANSWERED_MAX
         # A copy, because other threads change it.

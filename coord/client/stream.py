@@ -277,7 +277,9 @@ class HedgedStreams:
             return
         if hedge:
             if path := self._next_path(main, now):
-                self._count_attempt(path.stream, new=path.stream.endpoint == main.stream.endpoint)
+                endpoint = path.stream.endpoint
+                new = endpoint == main.stream.endpoint or not self._pool.is_connected(endpoint)
+                self._count_attempt(path.stream, new=new)
                 self._send_heartbeat(path, request, now)
             return
         self._expect_ack(now)
@@ -363,9 +365,9 @@ class HedgedStreams:
         if self._main is None or now >= lease.ends_ms:
             return 0
         untried = self._untried(self._main)
-        last_chance = lease.ends_ms - now <= lease.length_ms // LAST_CHANCE_SHARE
         if not self._available(untried) and (
-            (untried and not last_chance) or self._is_full(self._main.stream.endpoint, new=True)
+            (untried and not self._is_last_chance())
+            or self._is_full(self._main.stream.endpoint, new=True)
         ):
             return lease.length_ms // TURN_SHARE
         if self._attempts:
@@ -412,7 +414,17 @@ class HedgedStreams:
         return [name for name in self._pool.endpoints if name not in tried]
 
     def _available(self, endpoints: Sequence[str]) -> list[str]:
-        return [name for name in endpoints if not self._is_full(name)]
+        """Those without too many unanswered attempts. A turn at a connected node comes sooner than
+        a handshake with another, unless that node has failed too."""
+        free = [name for name in endpoints if not self._is_full(name)]
+        connected = [name for name in endpoints if self._pool.is_connected(name)]
+        if set(connected) - set(free) and not self._is_last_chance():
+            return [name for name in free if name in connected]
+        return [name for name in free if name in connected or not self._is_full(name, new=True)]
+
+    def _is_last_chance(self) -> bool:
+        lease = self._lease()
+        return lease is None or lease.ends_ms - self._now() <= lease.length_ms // LAST_CHANCE_SHARE
 
     def _is_full(self, endpoint: str, *, new: bool = False) -> bool:
         return self._pool.unanswered.is_full(endpoint, self._pool.clock.engine_s(), new=new)
@@ -569,7 +581,10 @@ class HedgedStreams:
         self._end_search()
         if now >= self._check_spares_ms and path is self._main:
             self._check_spares_ms = now + self._pool.spare_check_ms()
-            if now >= self._slow_until_ms:  # Busy nodes must not get handshakes that can wait.
+            # Handshakes that can wait must not compete with the attempts of any member.
+            if now >= self._slow_until_ms and not self._pool.unanswered.any(
+                self._pool.clock.engine_s()
+            ):
                 self._check_spares(path, now)
 
     def _check_spares(self, main: _Path, now: MemberMs) -> None:

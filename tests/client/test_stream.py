@@ -224,6 +224,34 @@ def test_a_node_with_many_unanswered_attempts_is_skipped(create):
     assert member.tried == "ac"
 
 
+def test_a_turn_at_a_connected_node_is_preferred_to_a_handshake_until_the_last_chance(create):
+    member = create("abc")
+    member.connected = "b"
+    member.others_try("b")
+    member.heartbeat(1000)
+    member.run_until(2499)
+    assert member.tried == "a"
+    member.run_until(2700)
+    assert member.tried == "ac"
+
+
+def test_few_members_of_a_process_make_a_handshake_with_another_node(create):
+    member = create("abc")
+    member.others_try("b", new=True)
+    member.heartbeat(1000)
+    member.run_until(1500)
+    assert member.tried == "ac"
+
+
+def test_no_spare_stream_is_opened_while_another_member_searches(create):
+    member = create("abc", spares=2)
+    member.unanswered.add(object(), "b", new=False, until_s=5)
+    member.keep_renewing(member.first, until=SPARE_IDLE_MS)
+    assert member.tried == "a"
+    member.keep_renewing(member.first, until=2 * SPARE_IDLE_MS)
+    assert member.tried == "abc"
+
+
 def test_a_member_waits_for_its_turn_until_only_a_new_connection_can_help(create):
     member = create("ab")
     member.others_try("b")
@@ -237,6 +265,7 @@ def test_a_member_waits_for_its_turn_until_only_a_new_connection_can_help(create
 @pytest.mark.parametrize("outcome", [FakeStream.ack, FakeStream.end])
 def test_an_attempt_counts_until_it_is_answered_or_fails(create, outcome):
     member = create("ab")
+    member.connected = "b"
     member.unanswered.discard(member.others_try("b")[0])
     member.heartbeat(1000)
     member.run_until(1500)
@@ -250,7 +279,7 @@ def test_attempts_that_are_never_answered_do_not_block_the_process(create, names
     unanswered = Unanswered()
     for _ in range(UNANSWERED_MAX):
         abandoned = create(names)
-        abandoned.unanswered = unanswered
+        abandoned.unanswered, abandoned.connected = unanswered, names
         abandoned.heartbeat(1000)
         abandoned.run_until(1500)
     assert unanswered.is_full(names[-1], (free_at - 1) / 1000, new=names == "a")

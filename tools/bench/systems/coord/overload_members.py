@@ -60,6 +60,9 @@ class Shared:
             self._channels[key] = open_channel(self.endpoints[node], self._credentials)
         return self._channels[key]
 
+    def has_channel(self, member: int, node: int) -> bool:
+        return (member % self.connections, node) in self._channels
+
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self.tasks.add(task)
@@ -193,9 +196,9 @@ class Member:
             self._count_attempt(self._main.node)
             self._resume()
 
-    def _count_attempt(self, node: int) -> None:
+    def _count_attempt(self, node: int, *, new: bool = False) -> None:
         until_s = time.monotonic() + self._lease_s
-        self.shared.unanswered.add(self, self.shared.endpoints[node], new=False, until_s=until_s)
+        self.shared.unanswered.add(self, self.shared.endpoints[node], new=new, until_s=until_s)
 
     def _resume(self) -> None:
         if self._session:
@@ -255,11 +258,13 @@ class Member:
         if (late or answering) and self._latest_hedge_s - now_s > READ_S:
             self._hedge_in(min(half_s / 2, self._latest_hedge_s - now_s))
         elif self._main and self._session:
-            node = (self._main.node + 1) % len(self.shared.endpoints)
-            if self.shared.unanswered.is_full(self.shared.endpoints[node], now_s, new=False):
+            shared = self.shared
+            node = (self._main.node + 1) % len(shared.endpoints)
+            endpoint, new = shared.endpoints[node], not shared.has_channel(self.number, node)
+            if any(shared.unanswered.is_full(endpoint, now_s, new=one) for one in {False, new}):
                 self._hedge_in(self._lease_s / TURN_SHARE)
                 return
-            self._count_attempt(node)
+            self._count_attempt(node, new=new)
             self._hedge_in(self._heartbeat_s)
             self._spare = self._spare or Stream(self, node)
             self._send_heartbeat(self._spare)
