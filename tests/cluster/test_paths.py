@@ -77,12 +77,13 @@ async def test_a_primary_keeps_its_term_when_three_of_seven_nodes_hang():
         assert member.term() == term
 
 
-async def test_an_isolated_node_says_that_it_waits_and_ends_its_streams_once(tmp_path):
+async def test_an_isolated_node_says_that_it_waits_and_ends_its_used_streams_once(tmp_path):
     async with (
         LocalCluster(tmp_path, settings=SETTINGS) as cluster,
         asyncio.timeout(60),
         dial(cluster.nodes["n1"].api) as channel,
     ):
+        spare = member_pb2_grpc.MemberServiceStub(channel).Session()
         call = member_pb2_grpc.MemberServiceStub(channel).Session()
         await call.write(member_pb2.SessionRequest(open={"group": "g", "member": "a"}))
         beat = {"session_id": (await call.read()).opened.session_id, "sequence": 1}
@@ -96,11 +97,11 @@ async def test_an_isolated_node_says_that_it_waits_and_ends_its_streams_once(tmp
                 pass
             with pytest.raises(grpc.aio.AioRpcError, match="hears from no majority"):
                 await call.read()
-            call = member_pb2_grpc.MemberServiceStub(channel).Session()
-            for _ in range(3):
-                await call.write(request)
-                while not (await call.read()).HasField("waiting"):
-                    pass
+            for call in (spare, member_pb2_grpc.MemberServiceStub(channel).Session()):
+                for _ in range(3):
+                    await call.write(request)
+                    while not (await call.read()).HasField("waiting"):
+                        pass
         finally:
             for process in others:
                 process.send_signal(signal.SIGCONT)

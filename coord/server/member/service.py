@@ -124,7 +124,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         return {
             tasks.stream
             for outbox, tasks in self._streams.items()
-            if not tasks.all
+            if not (tasks.all or outbox.unacked)
             and 1000 * (now_s - tasks.received_s) > self._registry.longest_lease_ms(outbox) / 2
         }
 
