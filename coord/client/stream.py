@@ -234,6 +234,7 @@ class HedgedStreams:
         self._search: asyncio.TimerHandle | None = None
         """The next step of the search. Set while a heartbeat is unanswered."""
         self._attempts = 0
+        self._postponed = False
         self._tried: set[str] = set()
         """The endpoints tried in this round of the search."""
         self._latest_start_ms = 0
@@ -351,6 +352,7 @@ class HedgedStreams:
             self._end_search()
             return
         if wait_ms := self._patience_ms(lease, now, now - due_ms):
+            self._postponed = True
             self._schedule(now + wait_ms, lease)
             return
         self._attempts += 1
@@ -370,8 +372,10 @@ class HedgedStreams:
             or self._is_full(self._main.stream.endpoint, new=True)
         ):
             return lease.length_ms // TURN_SHARE
+        if (self._attempts or self._postponed) and late_ms <= lease.length_ms // OVERLOAD_SHARE:
+            late_ms = 0  # Replies have been read meanwhile, and a busy process is always late.
         if self._attempts:
-            return late_ms if late_ms > lease.length_ms // OVERLOAD_SHARE else 0
+            return late_ms
         left_ms = max(0, self._latest_start_ms - now)
         if self._main.waiting or now < self._slow_until_ms:
             return left_ms
@@ -381,7 +385,7 @@ class HedgedStreams:
     def _end_search(self) -> None:
         if self._search is not None:
             self._search.cancel()
-        self._search, self._attempts = None, 0
+        self._search, self._attempts, self._postponed = None, 0, False
         self._tried.clear()
 
     def _next_path(self, main: _Path, now: MemberMs) -> _Path | None:
@@ -416,11 +420,18 @@ class HedgedStreams:
     def _available(self, endpoints: Sequence[str]) -> list[str]:
         """Those without too many unanswered attempts. A turn at a connected node comes sooner than
         a handshake with another, unless that node has failed too."""
-        free = [name for name in endpoints if not self._is_full(name)]
-        connected = [name for name in endpoints if self._pool.is_connected(name)]
+        if not (free := [name for name in endpoints if not self._is_full(name)]):
+            return []
+        connected = [name for name in endpoints if self._needs_no_handshake(name)]
         if set(connected) - set(free) and not self._is_last_chance():
             return [name for name in free if name in connected]
         return [name for name in free if name in connected or not self._is_full(name, new=True)]
+
+    def _needs_no_handshake(self, endpoint: str) -> bool:
+        """A silent stream is replaced together with its connection."""
+        has_stream = any(path.stream.endpoint == endpoint for path in self._paths())
+        works = not has_stream or self._working_path(endpoint) is not None
+        return works and self._pool.is_connected(endpoint)
 
     def _is_last_chance(self) -> bool:
         lease = self._lease()

@@ -446,6 +446,15 @@ def test_a_process_that_runs_late_reads_its_replies_first(create):
     assert member.tried == "a"
 
 
+def test_a_process_that_is_always_a_little_late_postpones_the_search_once(create):
+    member = create("abc")
+    member.heartbeat(1000)
+    for now in range(1520, 1600, 40):
+        member.now = now
+        member.run_until(now)
+    assert member.hedged_at == [1560]
+
+
 def test_an_early_heartbeat_is_hedged_no_sooner_than_the_regular_one(create):
     member = create("abc")
     member.heartbeat(100)
