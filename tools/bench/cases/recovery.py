@@ -36,6 +36,7 @@ JOINING_PER_S = 30
 STALL, STALL_S = "stalled", 4.0
 SETTLE_S = 90.0
 """The timeout for all members to become primary."""
+CONNECTED_SHARE = 0.97
 ETCD_TIMING = PeerTiming(lease_ms=15_000, timer_ms=1000)
 """etcd's default election timeout. As for coord, the lease is 7.5 times the longest timeout."""
 
@@ -61,6 +62,9 @@ class Members(Protocol):
 
     async def settle(self) -> None:
         """Wait until all members have their roles."""
+
+    async def reconnect(self) -> None:
+        """Wait until the members have as many connections as before any fault."""
 
 
 class SdkMembers:
@@ -94,6 +98,17 @@ class SdkMembers:
             if time.monotonic() > end_s:
                 raise Unavailable(f"only {self.primaries} of {self._count} members are primary")
             await asyncio.sleep(0.1)
+
+    async def reconnect(self) -> None:
+        """Members open their spare streams to a restarted node within about 20 s."""
+        end_s = time.monotonic() + SETTLE_S
+        while True:
+            counts = node_faults.count_connections(self._cluster)
+            if min(counts[name] for name in self._cluster.nodes) >= CONNECTED_SHARE * self._count:
+                return
+            if time.monotonic() > end_s:
+                raise Unavailable(f"{self._count} members have only these connections: {counts}")
+            await asyncio.sleep(1)
 
     async def _start_process(self, number: int) -> None:
         first, last = (self._count * part // PROCESSES for part in (number, number + 1))
@@ -147,6 +162,9 @@ class EtcdMembers:
             while reports.held.total() < self._plan.members:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
 
+    async def reconnect(self) -> None:
+        """Each has one connection, without which it would have no lease."""
+
 
 @asynccontextmanager
 async def start_nodes(system: System) -> AsyncIterator[tuple[LocalCluster, AsyncExitStack]]:
@@ -196,6 +214,7 @@ async def run_faults(
     await members.settle()
     await asyncio.sleep(lease_s)
     for name in faults:
+        await members.reconnect()
         trial = await run_fault(cluster, members, FAULTS[name], lease_s)
         trials.setdefault(name, []).append(trial)
         print_progress(f"lease {lease_s:g} s, {FAULTS[name].title}: {trial}")
@@ -234,6 +253,7 @@ async def find_busiest(cluster: LocalCluster, names: Collection[str]) -> str:
 
 async def run_stall(cluster: LocalCluster, members: SdkMembers, lease_s: float) -> dict[str, float]:
     """The members have recovered with the last promotion before a lease without any loss."""
+    await members.reconnect()
     before, lost = node_faults.count_connections(cluster).total(), members.lost
     async with node_faults.frozen(cluster, list(cluster.nodes)):
         await asyncio.sleep(STALL_S)

@@ -54,7 +54,7 @@ STAGES = (
     (Part("commit", "commit --quick", 5),),
     (Part("idle", "idle --quick", 15),),
     (Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),),
-    (Part("recovery", "recovery --peers etcd", 520, "--members 60"),),
+    (Part("recovery", "recovery --peers etcd", 650, "--members 60"),),
     (Part("growth", "growth", 70),),
 )
 """The stages run one after another. Parts share a stage only if they mostly wait."""
