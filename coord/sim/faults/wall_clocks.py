@@ -19,10 +19,22 @@ SHORTEST_MS = PAUSE_MS * 3 // 4 - TOLERANCE_MS
 
 
 def wall_clocks_jump_during_a_pause(sim: FaultContext) -> str:
+    """Real nodes exchange reports all the time, so these first get three rounds to agree."""
     name = sim.rng.one_of([plan.name for plan in sim.options.groups])
+
+    def agree(rounds: int) -> None:
+        if rounds:
+            _send_reports(sim, then=lambda: agree(rounds - 1))
+        elif running := [node for node in sim.nodes if node.running]:
+            _pause(sim, name, sim.rng.one_of(running).replica.cluster_clock.now_ms())
+
+    agree(3)
+    return f"an operator pauses {name} for {PAUSE_MS} ms, and wall clocks jump"
+
+
+def _pause(sim: FaultContext, name: GroupName, at_ms: int) -> None:
     request_id, started_us = sim.request_id("timed pause"), sim.world.now_us
     starts = [node.starts for node in sim.nodes]
-    at_ms = pick_node(sim).clock.wall_ms()
     submit(
         sim,
         SetPause(
@@ -51,7 +63,6 @@ def wall_clocks_jump_during_a_pause(sim: FaultContext) -> str:
 
     _send_reports(sim, then=check)
     sim.later(0.5, 3, jump)
-    return f"an operator pauses {name} for {PAUSE_MS} ms, and wall clocks jump"
 
 
 def _has_ended_by_itself(state: State, name: GroupName, request_id: str) -> bool:
