@@ -36,10 +36,10 @@ from coord.compat import NAMES as _ALIASES
 if TYPE_CHECKING:
     from coord import fencing, sync, testing
     from coord.client.aio import Client, Member
-    from coord.client.blocking_calls import run_blocking
-    from coord.client.channel import Tls
+    from coord.client.callbacks.blocking_calls import run_blocking
     from coord.client.records import Change, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
+    from coord.client.transport.channel import Tls
     from coord.core.keys import slot_for
     from coord.core.replication import Replication, ReplicationState, SyncMode
 
@@ -79,8 +79,8 @@ _DEFINED_IN = {
     "ReplicationState": "coord.core.replication",
     "SharedConnection": "coord.client.shared_connection",
     "SyncMode": "coord.core.replication",
-    "Tls": "coord.client.channel",
-    "run_blocking": "coord.client.blocking_calls",
+    "Tls": "coord.client.transport.channel",
+    "run_blocking": "coord.client.callbacks.blocking_calls",
     "slot_for": "coord.core.keys",
 }
 _SUBMODULES = ("fencing", "sync", "testing")

@@ -19,7 +19,10 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
-MODULES = {"coord.client.company": "coord.client.shared_connection"}
+MODULES = {
+    "coord.client.channel": "coord.client.transport.channel",
+    "coord.client.company": "coord.client.shared_connection",
+}
 """Old module path -> current path."""
 
 NAMES = {

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 
 from coord import grpc_events
-from coord.client.channel import open_channel
+from coord.client.transport.channel import open_channel
 from coord.grpc_events import prompt_events
 
 STREAMS = 900

@@ -138,7 +138,7 @@ def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
     Lists every error in the file, and everything that would keep the agent from managing a
     database. Changes nothing.
     """
-    from coord.agent.drivers.registry import run_preflight
+    from coord.agent.registry import run_preflight
 
     path, command = invocation
     try:

@@ -6,8 +6,8 @@ import json
 import logging
 from pathlib import Path
 
-from coord.client.directory import NodeDirectory
 from coord.client.registration import replace_file
+from coord.client.transport.directory import NodeDirectory
 
 log = logging.getLogger("coord.agent")
 

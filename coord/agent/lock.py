@@ -20,10 +20,10 @@ from coord.agent.process.linux import shell_exit_code
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
-from coord.client.channel import ENDPOINTS_VARIABLE, Tls, Token
-from coord.client.directory import NodeDirectory
+from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
-from coord.client.timers import DeadlineTimer
+from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
+from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.host_clock import member_clock
 from coord.ports import MemberMs

@@ -31,12 +31,12 @@ from coord.agent.pending_settings import PendingSettings, fixed_settings
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient, Handoff
 from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
 from coord.client import aio, drill, records
-from coord.client.callbacks import Callback
-from coord.client.channel import ENDPOINTS_VARIABLE
+from coord.client.callbacks.sequencer import Callback
 from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
-from coord.client.timers import DeadlineTimer
+from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable

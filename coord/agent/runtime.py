@@ -15,12 +15,12 @@ from coord.agent import known_nodes
 from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
 from coord.agent.control_socket import ControlSocket
-from coord.agent.drivers.registry import create_driver, driver_class
 from coord.agent.member import ManagedMember
 from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.parent_client import ParentClient
 from coord.agent.process.state_lock import lock_state_directory
+from coord.agent.registry import create_driver, driver_class
 from coord.agent.startup import missing_file_error
 from coord.agent.witness import registry
 from coord.agent.witness.exit_report import build_exit_report
@@ -34,7 +34,7 @@ from coord.logqueue import stderr
 from coord.system import SystemRandomSource, process_start_time
 
 if TYPE_CHECKING:
-    from coord.agent.health.http_server import HttpServer
+    from coord.agent.http.server import HttpServer
 
 log = logging.getLogger("coord.agent")
 
@@ -52,7 +52,7 @@ def load_modules(config: AgentConfig) -> None:
     """
     for member in config.members:
         if member.http:
-            import coord.agent.health.http_server  # noqa: F401
+            import coord.agent.http.server  # noqa: F401
         if member.database is not None:
             driver_class(member.database)
 
@@ -154,7 +154,7 @@ class AgentRuntime:
                 settings, driver, processes, handoff, connection=self._connection, clock=clock
             )
             if settings.http:
-                from coord.agent.health.http_server import HttpServer
+                from coord.agent.http.server import HttpServer
 
                 http = self._http[settings.name] = HttpServer(settings.http, managed)
                 serving = asyncio.create_task(http.run())

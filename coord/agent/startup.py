@@ -8,7 +8,7 @@ from coord.agent.process.state_lock import LOCK_FILE
 from coord.errors import ConfigError, Unavailable
 
 if TYPE_CHECKING:
-    from coord.client.channel import Tls
+    from coord.client.transport.channel import Tls
 
 
 class MissingFile(ConfigError):

@@ -122,7 +122,7 @@ def split_endpoints(ctx: click.Context, param: click.Parameter, value: Sequence[
     endpoints = tuple(",".join(value).replace(",", " ").split())
     for endpoint in endpoints:
         # Imported here because it loads gRPC, which --help does not need.
-        from coord.client.channel import endpoints_or_default
+        from coord.client.transport.channel import endpoints_or_default
 
         try:
             endpoints_or_default(endpoint)

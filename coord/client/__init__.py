@@ -9,9 +9,9 @@ A broken connection or a cluster without a leader does not demote the member, be
 another member to take over. Only lease expiry does, so a member survives any shorter outage.
 
 Read `session.py` first. It holds the lease rules and does no I/O, so the simulator runs the same
-code. `driver.py` connects it to the gRPC streams of `stream.py`; `aio.py` and `sync.py` are the
-public classes. A service that writes to external storage should also check terms there: see
-`coord.fencing`.
+code. `runner.py` connects it to the nodes, through `transport`, and to the application's code,
+through `callbacks`. `aio.py` and `sync.py` are the public classes. A service that writes to
+external storage should also check terms there: see `coord.fencing`.
 """
 
 import os

@@ -9,20 +9,20 @@ from types import TracebackType
 from typing import Self
 
 from coord.api.v1 import member_pb2
-from coord.client import fork
-from coord.client.callbacks import Callback
-from coord.client.calls import check_callback
-from coord.client.channel import Tls, Token, endpoints_or_default
-from coord.client.directory import NodeDirectory
+from coord.client.callbacks.calls import check_callback
+from coord.client.callbacks.sequencer import Callback
+from coord.client.callbacks.work import Work, WorkRunner
 from coord.client.discovery import Client
-from coord.client.driver import SessionDriver, closed_error
 from coord.client.failsafe.addresses import Addresses
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
+from coord.client.runner import SessionRunner, closed_error
+from coord.client.runtime import fork
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
-from coord.client.stream import ChannelPool
+from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.stream import StreamFactory
 from coord.client.witness import VARIABLE, register, register_child
-from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
@@ -143,7 +143,7 @@ class Member(MemberAliases):
         self._tracker = tracker
         self._end_stuck_callbacks = end_stuck_callbacks
         self._failsafe = Addresses(failsafe_address, failsafe_listen)
-        self._driver: SessionDriver | None = None
+        self._driver: SessionRunner | None = None
         self._start_lock = asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._left_block = False
@@ -164,8 +164,8 @@ class Member(MemberAliases):
             host_clock=self._clock.host_clock if isinstance(self._clock, MemberClock) else "",
         )
 
-    def _create_pool(self) -> ChannelPool:
-        return ChannelPool(
+    def _create_pool(self) -> StreamFactory:
+        return StreamFactory(
             self._endpoints,
             tls=self._tls,
             token=self._token,
@@ -364,7 +364,7 @@ class Member(MemberAliases):
         await self._registration.load()
         if self._closing is not None:
             raise closed_error(f"{self.group}/{self.member}")
-        self._driver = SessionDriver(
+        self._driver = SessionRunner(
             self._open_request,
             self._registration,
             self.pool_factory(),
@@ -400,7 +400,7 @@ class Member(MemberAliases):
     def _describe_process(self) -> str:
         return f"{socket.gethostname()} pid {os.getpid()}"
 
-    def _require_driver(self) -> SessionDriver:
+    def _require_driver(self) -> SessionRunner:
         if self._driver is None:
             raise Unavailable("the member has not joined yet: use `async with`, or await start()")
         if self._driver.ownership.inherited:

@@ -11,10 +11,6 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
-from coord.client import fork
-from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default
-from coord.client.directory import NodeDirectory
-from coord.client.pool import NodeChannels
 from coord.client.records import (
     Change,
     MemberStatus,
@@ -23,7 +19,11 @@ from coord.client.records import (
     member_from_proto,
     primary_from_proto,
 )
-from coord.client.survey import Metadata
+from coord.client.runtime import fork
+from coord.client.transport.channel import OPTIONS, Tls, Token, endpoints_or_default
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.pool import ChannelPool
+from coord.client.transport.survey import Metadata
 from coord.compat import accept_old_keywords
 from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.ports import Clock, RandomSource
@@ -72,7 +72,7 @@ class Client:
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
         endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
-        self._pool = NodeChannels(
+        self._pool = ChannelPool(
             endpoints,
             tls=tls,
             token=token,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import grpc.aio
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
-from coord.client.stream import ChannelPool
+from coord.client.transport.stream import StreamFactory
 from coord.errors import AlreadyExists
 
 RETRY_MIN_MS, RETRY_MAX_MS = 100, 1_000
@@ -32,7 +32,7 @@ class Observation:
     lease_ms: int
 
 
-async def observe(pool: ChannelPool, group: str, member: str) -> Observation | None:
+async def observe(pool: StreamFactory, group: str, member: str) -> Observation | None:
     """Returns None if the member has no session, or if the node does not answer."""
     endpoint, _ = pool.endpoints.pick(pool.clock.member_ms())
     stub = discovery_pb2_grpc.DiscoveryServiceStub(pool.channel(endpoint))

@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
-from coord.client.binding import ClusterBinding
+from coord.client.transport.binding import ClusterBinding
 from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
 from coord.logqueue import sdk_logger

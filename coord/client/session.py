@@ -41,7 +41,7 @@ from coord.client.failsafe.tracker import (
     Listener,
     Peer,
 )
-from coord.client.hedging import Lease
+from coord.client.transport.hedging import Lease
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
 from coord.ports import MemberMs

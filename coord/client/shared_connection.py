@@ -14,10 +14,10 @@ import grpc.aio
 
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
-from coord.client.channel import Tls, Token, endpoints_or_default
-from coord.client.directory import NodeDirectory
-from coord.client.hedging import Unanswered
-from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
+from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.hedging import Unanswered
+from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
 from coord.host_clock import member_clock
@@ -76,7 +76,7 @@ class SharedConnection(SharedConnectionAliases):
         """Heartbeat batches sent since the last alignment check."""
         self._align_timer: asyncio.TimerHandle | None = None
         self._multiplex = True
-        self._pool: ChannelPool | None = None
+        self._pool: StreamFactory | None = None
         self._members: dict[Member, None] = {}
 
     def member(self, group: str, member: str, **options: Any) -> Member:
@@ -85,9 +85,9 @@ class SharedConnection(SharedConnectionAliases):
         created.pool_factory = lambda: self._attach(created)
         return created
 
-    def _attach(self, member: Member) -> ChannelPool:
+    def _attach(self, member: Member) -> StreamFactory:
         if self._pool is None:
-            self._pool = ChannelPool(self._endpoints, **self._options)
+            self._pool = StreamFactory(self._endpoints, **self._options)
         self._members[member] = None
         return _MemberPool(self, member, self._pool, self._endpoints, **self._options)
 
@@ -146,14 +146,14 @@ class SharedConnection(SharedConnectionAliases):
             self._multiplex = False
 
 
-class _MemberPool(ChannelPool):
+class _MemberPool(StreamFactory):
     """One member's view of the shared pool. It tracks the health of the nodes by itself."""
 
     def __init__(
         self,
         connection: SharedConnection,
         member: Member,
-        shared: ChannelPool,
+        shared: StreamFactory,
         endpoints: Sequence[str],
         **options: Any,
     ) -> None:
@@ -187,7 +187,7 @@ class _MemberPool(ChannelPool):
 class _MultiplexedStream:
     """One stream to one node. Batches the members' heartbeats and routes replies to them."""
 
-    def __init__(self, connection: SharedConnection, pool: ChannelPool, endpoint: str) -> None:
+    def __init__(self, connection: SharedConnection, pool: StreamFactory, endpoint: str) -> None:
         self.endpoint = endpoint
         self.member_streams: dict[_MemberStream, None] = {}
         self._connection = connection

@@ -14,13 +14,18 @@ from types import TracebackType
 from typing import Self, TypedDict, Unpack
 
 from coord.client import aio
-from coord.client.blocking_calls import BlockingCall, CallbackThread, CallQueue, check_blocking
-from coord.client.calls import current_call
-from coord.client.channel import Tls, Token
-from coord.client.loop_thread import LoopCalls
+from coord.client.callbacks.blocking_calls import (
+    BlockingCall,
+    CallbackThread,
+    CallQueue,
+    check_blocking,
+)
+from coord.client.callbacks.calls import current_call
+from coord.client.callbacks.spawned import package_of
 from coord.client.records import Change, Grant, MemberStatus, Primary
+from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.session import LeaseTracker
-from coord.client.spawned import package_of
+from coord.client.transport.channel import Tls, Token
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import Unavailable

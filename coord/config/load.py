@@ -29,7 +29,7 @@ from coord.core.fsm.admin import validate_spec
 from coord.core.ids import GroupName, NodeName
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, GroupSpec, Setting, SettingKind
 from coord.errors import ConfigError, Finding
-from coord.limits.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
+from coord.net.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
 
 BYTES_MAX: Final = 1 << 20
 """A thousand groups with every key set take a fifth of this."""

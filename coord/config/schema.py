@@ -12,8 +12,8 @@ from coord.config.access import Access
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec, Settings
 from coord.errors import ConfigError, Finding
-from coord.limits.addresses import PORTS, parse_listen, split_address
-from coord.limits.sockets import ALL_INTERFACES
+from coord.net.addresses import PORTS, parse_listen, split_address
+from coord.net.sockets import ALL_INTERFACES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

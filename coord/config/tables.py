@@ -15,7 +15,7 @@ from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
 from coord.core.spec import LONGEST_MS
 from coord.errors import Finding
-from coord.limits.addresses import WILDCARD_REMEDY, is_wildcard
+from coord.net.addresses import WILDCARD_REMEDY, is_wildcard
 
 Choice = TypeVar("Choice", bound=IntEnum)
 Raw = TypeVar("Raw")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from coord.config.schema import Config, path_for_node
 from coord.errors import ConfigError
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 from coord.system import SystemClock
 from coord.tls import openssl, pem
 from coord.tls.names import identifies_node, wildcard_for

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from coord.config.schema import Config, NodeConfig
 from coord.errors import ConfigError, CoordError, Unavailable
-from coord.limits import sockets
-from coord.limits.addresses import is_loopback, join_address, parse_ip, split_address
-from coord.limits.sockets import ALL_INTERFACES
+from coord.net import sockets
+from coord.net.addresses import is_loopback, join_address, parse_ip, split_address
+from coord.net.sockets import ALL_INTERFACES
 
 log = logging.getLogger("coord.daemon")
 

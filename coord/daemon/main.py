@@ -31,9 +31,9 @@ from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
 from coord.daemon.service_status import report_status
 from coord.errors import ConfigError, CoordError
-from coord.limits.addresses import PORTS, parse_listen
 from coord.limits.fatal_errors import exit_on_fatal_errors
 from coord.logqueue import stderr
+from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
 
 log = logging.getLogger("coord.daemon")

@@ -4,7 +4,7 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.nodes import Node
-from coord.limits.addresses import is_wildcard
+from coord.net.addresses import is_wildcard
 from coord.node.port import Coordinator
 
 REPORT_AGE_MAX_MS: Final = 5_000

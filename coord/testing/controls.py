@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 
 from coord.client import aio
-from coord.client.driver import SessionDriver, closed_error
 from coord.client.records import Grant
+from coord.client.runner import SessionRunner, closed_error
 from coord.errors import InvalidArgument
 from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
 
@@ -76,7 +76,7 @@ class Controls:
             "on_at_risk has not returned",
         )
 
-    async def _joined(self) -> SessionDriver:
+    async def _joined(self) -> SessionRunner:
         """Waits for a session. A member that has lost one rejoins when its work has stopped."""
         driver = self._member._require_driver()
         if driver.leaving:

@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.session import STOP_TIMEOUT_MS
-from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
+from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.ports import Clock, RandomSource
 
 ENDPOINT = "in-memory:1"
@@ -85,7 +85,7 @@ class InMemoryCoordinator:
         asyncio.get_running_loop().call_soon(self.deliver, member_pb2.SessionResponse(**kind))
 
 
-class InMemoryPool(ChannelPool):
+class InMemoryPool(StreamFactory):
     """Connects to an `InMemoryCoordinator`, and never to the network."""
 
     def __init__(self, coordinator: InMemoryCoordinator, clock: Clock, rng: RandomSource) -> None:

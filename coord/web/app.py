@@ -9,7 +9,7 @@ from aiohttp import web
 
 from coord.errors import ConfigError
 from coord.limits.descriptors import HTTP_MAX
-from coord.limits.ports import BoundedPort, open_port
+from coord.limits.tcp_port import BoundedPort, open_port
 from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web import assets

@@ -9,13 +9,13 @@ from contextlib import suppress
 from typing import Final
 
 from coord.errors import ConfigError
-from coord.limits.addresses import split_address
 from coord.limits.descriptors import DNS_MAX
 from coord.limits.listener import Connection
 from coord.limits.logs import RateLimitedLog
-from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
-from coord.limits.sockets import bind_all, resolve
+from coord.limits.tcp_port import BoundedPort, open_port
+from coord.net.addresses import split_address
+from coord.net.sockets import bind_all, resolve
 from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web.dns_records import QUERY_BYTES_MAX, DnsResponder

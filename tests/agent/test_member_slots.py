@@ -3,8 +3,8 @@
 import asyncio
 
 from coord.agent.config.load import load
-from coord.agent.drivers.registry import create_driver
 from coord.agent.member import ManagedMember
+from coord.agent.registry import create_driver
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tests.agent.process.test_guardian import guarded

@@ -13,7 +13,7 @@ async def test_a_node_whose_handshake_is_slow_is_reachable():
     port = node.add_insecure_port("127.0.0.1:0")
     await node.start()
     async with slow_proxy(port) as endpoint:
-        pool = channels.ChannelPool([endpoint])
+        pool = channels.CliChannels([endpoint])
         try:
             async with aclosing(pool.connect_all()) as results:
                 _, channel = await anext(results)

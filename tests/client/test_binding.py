@@ -5,8 +5,8 @@ import json
 import pytest
 
 from coord.api.v1 import types_pb2
-from coord.client.binding import VERDICT_MS, Answer, ClusterBinding, expected_cluster
-from coord.client.directory import NodeDirectory
+from coord.client.transport.binding import VERDICT_MS, Answer, ClusterBinding, expected_cluster
+from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
 from coord.errors import InvalidArgument
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 import coord
-from coord.client import overdue
+from coord.client.callbacks import overdue
 from coord.client.records import HEALTH
 from coord.errors import InvalidArgument, Unavailable
 from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
@@ -201,7 +201,7 @@ async def test_a_callback_may_step_down_or_close_its_own_member(callback, method
 
 
 async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog, monkeypatch):
-    monkeypatch.setattr("coord.client.callbacks.SLOW_MS", 10)
+    monkeypatch.setattr("coord.client.callbacks.sequencer.SLOW_MS", 10)
     calls = []
 
     async def hang(*args):

@@ -1,4 +1,4 @@
-"""coord.client.channel: endpoints, TLS, channel options and error conversion."""
+"""coord.client.transport.channel: endpoints, TLS, channel options and error conversion."""
 
 import asyncio
 from collections import Counter
@@ -12,7 +12,7 @@ import pytest
 from hyperframe.frame import DataFrame, PingFrame
 
 import coord
-from coord.client.channel import dial, endpoints_or_default, error_of, metadata_for
+from coord.client.transport.channel import dial, endpoints_or_default, error_of, metadata_for
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
 from tests.client.fake_cluster import TIMEOUT_S, FakeCluster

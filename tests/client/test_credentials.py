@@ -9,9 +9,9 @@ import grpc
 import pytest
 
 import coord
-from coord.client import pool
-from coord.client.credentials import Credentials
-from coord.client.tls_files import TlsFiles
+from coord.client.transport import pool
+from coord.client.transport.credentials import Credentials
+from coord.client.transport.tls_files import TlsFiles
 from coord.config import certs
 from coord.config.access import Access, Role, token_digest
 from coord.errors import InvalidArgument, Unauthenticated, Unavailable
@@ -75,7 +75,7 @@ async def test_clients_that_reload_together_share_a_reading_and_miss_no_change(
     tmp_path, monkeypatch
 ):
     now_s, reads, read = 0.0, [], TlsFiles.read
-    monkeypatch.setattr("coord.client.credentials.monotonic_s", lambda: now_s)
+    monkeypatch.setattr("coord.client.transport.credentials.monotonic_s", lambda: now_s)
     monkeypatch.setattr(TlsFiles, "read", lambda *paths: reads.append(paths) or read(*paths))
     tls, _ = issue_all(tmp_path / "certs")
     clients = [Credentials(tls, None) for _ in range(3)]

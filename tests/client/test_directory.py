@@ -5,8 +5,8 @@ import json
 import pytest
 
 from coord.api.v1 import types_pb2
-from coord.client.directory import NodeDirectory
-from coord.client.endpoints import Endpoints
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.endpoints import Endpoints
 from tests.client.test_endpoints import FixedRandom
 
 

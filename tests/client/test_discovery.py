@@ -7,7 +7,7 @@ import grpc.aio
 import pytest
 
 import coord
-from coord.client.channel import error_of
+from coord.client.transport.channel import error_of
 from coord.core.keys import slot_for
 from coord.errors import NotFound, Unavailable
 from tests.client.fake_cluster import FakeCluster

@@ -1,8 +1,8 @@
-"""coord.client.endpoints: which node to try next."""
+"""coord.client.transport.endpoints: which node to try next."""
 
 import pytest
 
-from coord.client.endpoints import (
+from coord.client.transport.endpoints import (
     BACKOFF_MS,
     ENDPOINTS_MAX,
     LEAVING_MS,

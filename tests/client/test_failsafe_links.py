@@ -13,11 +13,11 @@ import pytest
 import coord
 from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.client.failsafe.addresses import Addresses, Choice
-from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.registration import Registration
 from coord.client.session import LeaseTracker
-from coord.client.stream import ChannelPool
+from coord.client.transport.stream import StreamFactory
 from coord.errors import InvalidArgument
 from coord.system import SystemClock, SystemRandomSource
 from tests.agent.conftest import eventually
@@ -39,7 +39,7 @@ if os.fork() == 0:
 
 def new_driver(member, addresses, tracker, pool, registration=None):
     registration = registration or Registration(member_pb2.Open(), None, None, pool.cluster)
-    return FailsafeDriver(
+    return FailsafeRunner(
         "payments", member, addresses, tracker, registration, pool, lambda _: None
     )
 
@@ -99,7 +99,7 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = probe.getsockname()
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
-    pool = ChannelPool(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
+    pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
 
     def start():
         addresses = Addresses(f"127.0.0.1:{address[1]}")
@@ -128,7 +128,7 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
 
 async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_restart_would_get():
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
-    pool = ChannelPool(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
+    pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
     addresses = Addresses("127.0.0.1")
     driver = new_driver(member, addresses, tracker, pool)
     try:
@@ -151,7 +151,9 @@ class Standby:
     def __init__(self, folder):
         self.now_ms, self.tracker = 0, LeaseTracker()
         clock = SimpleNamespace(node_ms=lambda: self.now_ms, member_ms=lambda: 0)
-        self.pool = ChannelPool(NODES, tls=None, token=None, clock=clock, rng=SystemRandomSource())
+        self.pool = StreamFactory(
+            NODES, tls=None, token=None, clock=clock, rng=SystemRandomSource()
+        )
         self.registration = Registration(
             member_pb2.Open(), None, folder / "state", self.pool.cluster
         )

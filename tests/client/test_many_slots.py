@@ -3,7 +3,7 @@
 import time
 
 import coord
-from coord.client.driver import RELEASE_BATCH_MS, RELEASED_MAX
+from coord.client.runner import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
 from tests.client.fake_cluster import FakeCluster
 from tests.client.trackers import S1, only, standby

@@ -13,7 +13,8 @@ import coord
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.api.v1 import discovery_pb2
-from coord.client import discovery, pool, survey
+from coord.client import discovery
+from coord.client.transport import pool, survey
 from coord.core.nodes import Node, Roster
 from coord.errors import Unavailable
 from coord.server import watch
@@ -211,12 +212,12 @@ async def test_a_witness_reports_through_a_learned_node(start):
 
 
 async def test_a_hung_node_does_not_use_up_the_timeout_of_a_first_call(start, silent, monkeypatch):
-    env, ask = await start("n1"), pool.NodeChannels._ask
+    env, ask = await start("n1"), pool.ChannelPool._ask
 
     async def ask_or_hang(self, endpoint):
         return await (asyncio.Future() if endpoint == silent.address else ask(self, endpoint))
 
-    monkeypatch.setattr(pool.NodeChannels, "_ask", ask_or_hang)
+    monkeypatch.setattr(pool.ChannelPool, "_ask", ask_or_hang)
     monkeypatch.setattr(survey, "STRAGGLERS_S", 60)
     async with coord.Client([env.address, silent.address]) as client:
         assert await client.primary("g") is None

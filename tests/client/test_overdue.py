@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from coord.client import processes
+from coord.client.callbacks import processes
 from tests.client.programs import Programs, wait_for
 
 PRELUDE = """

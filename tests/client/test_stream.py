@@ -1,20 +1,20 @@
-"""coord.client.stream and hedging: which paths a member tries, and when. Time is simulated."""
+"""coord.client.transport.stream and hedging: which paths a member tries, and when. Time is simulated."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from coord.api.v1 import member_pb2
-from coord.client import stream
-from coord.client.endpoints import PREFERRED_RETRY_MS, Endpoints
-from coord.client.hedging import (
+from coord.client.transport import stream
+from coord.client.transport.endpoints import PREFERRED_RETRY_MS, Endpoints
+from coord.client.transport.hedging import (
     EXPIRED_PAUSE_MS,
     UNANSWERED_MAX,
     UNANSWERED_NEW_MAX,
     Lease,
     Unanswered,
 )
-from coord.client.stream import SPARE_IDLE_MS, HedgedStreams
+from coord.client.transport.stream import SPARE_IDLE_MS, HedgedStreams
 from tests.client.test_endpoints import FixedRandom
 
 Response = member_pb2.SessionResponse

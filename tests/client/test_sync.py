@@ -9,7 +9,7 @@ import pytest
 
 import coord
 from coord.client import sync
-from coord.client.loop_thread import shared_loop
+from coord.client.runtime.loop_thread import shared_loop
 from coord.errors import AlreadyExists, Unavailable
 from tests.client.fake_cluster import FakeCluster
 

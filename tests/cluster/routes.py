@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import coord
-from coord.client.channel import Tls
+from coord.client.transport.channel import Tls
 from tests.cluster.nginx import find_nginx, nginx
 from tools.harness.secure_cluster import SecureCluster
 

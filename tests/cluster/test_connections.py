@@ -12,7 +12,7 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from coord.client import channel
+from coord.client.transport import channel
 from coord.config.certs import create_authority, issue
 from coord.daemon.local import LOOPBACK, LocalCluster, Place
 from coord.limits.descriptors import RESERVED

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, aclosing
 import pytest
 
 import coord
-from coord.client import survey
+from coord.client.transport import survey
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import Conflict, Unavailable
 from tests.agent.conftest import AgentGroup, eventually
@@ -17,7 +17,7 @@ from tests.cluster.test_restore import SETTINGS
 from tests.releases.recordings import RELEASES
 from tests.releases.test_upgrade import restart_node, run_from
 
-PATIENT = "import coord.client.survey as survey; survey.STRAGGLERS_S = 60; "
+PATIENT = "import coord.client.transport.survey as survey; survey.STRAGGLERS_S = 60; "
 """On a loaded machine, the second cluster may answer much later than the first."""
 
 

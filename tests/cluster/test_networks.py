@@ -12,7 +12,7 @@ import pytest
 
 from coord.config import certs
 from coord.daemon.local import spawn
-from coord.limits.sockets import wildcard
+from coord.net.sockets import wildcard
 from tests.requirements import find_program
 
 pytestmark = pytest.mark.needs("namespaces")

@@ -9,7 +9,7 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import dial
+from coord.client.transport.channel import dial
 from coord.daemon.local import LOOPBACK, LocalCluster
 from coord.system import SystemRandomSource
 from tests.client.fake_cluster import FakeCluster

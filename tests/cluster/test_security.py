@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.client.channel import Tls
+from coord.client.transport.channel import Tls
 from coord.config.certs import create_authority, issue, renew
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import CoordError, PermissionDenied

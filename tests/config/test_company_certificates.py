@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 
 import coord
-from coord.client.tls_files import TlsFiles
+from coord.client.transport.tls_files import TlsFiles
 from coord.config import parse
 from coord.config.chains import RemovedAuthorities
 from coord.config.tls import load_identity

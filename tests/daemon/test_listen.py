@@ -15,7 +15,7 @@ from coord.daemon.listen import choose_bindings
 from coord.daemon.local import LocalCluster
 from coord.daemon.wiring import start_node
 from coord.errors import ConfigError, Unavailable
-from coord.limits import sockets
+from coord.net import sockets
 
 TLS = 'ca = "certs/ca.crt"\ncert = "certs/{node}.crt"\nkey = "certs/{node}.key"'
 

@@ -3,7 +3,7 @@
 import pymysql
 import pytest
 
-from coord.agent.drivers.mysql.semisync_settings import find_server
+from coord.agent.drivers.mysql.settings import find_server
 from tests.requirements import unavailable
 from tools.harness.databases import wait_for
 
@@ -70,7 +70,7 @@ def test_a_primary_and_its_replica_keep_their_data_and_settings(cluster):
     for obstacle in ("coord.database", f"log-bin={logs}/shop-bin", "'root'@", "no-such-option"):
         assert obstacle in output
     a.options, a.settings["config_file"] = [], config  # The settings of b are in its logs.
-    query = "SELECT @@server_id, @@log_bin_basename, @@max_connections, @@skip_name_resolve"
+    query = "SELECT .server_id, .log_bin_basename, .max_connections, .skip_name_resolve"
     before = [host.sql(query) for host in (a, b)]
     inode = (b.data / "ibdata1").stat().st_ino
     for host in (b, a):
@@ -115,9 +115,7 @@ def test_a_reclone_keeps_links_mounts_and_disks_and_sets_the_old_data_aside(clus
     assert (logs / "unrelated.log").read_text() == "kept"
     assert list(cluster.dir.glob("disk/.coord/replaced/*/shop/t.ibd"))
     assert list(cluster.dir.glob("logs.coord/replaced/*/bin.000001"))
-    position = (
-        "SELECT @@gtid_executed" if cluster.database == "mysql" else "SELECT @@gtid_binlog_pos"
-    )
+    position = "SELECT .gtid_executed" if cluster.database == "mysql" else "SELECT .gtid_binlog_pos"
     assert b.value(position) == a.value(position)
 
 

@@ -16,7 +16,7 @@ import yaml
 
 from coord.config import load
 from coord.daemon.local import LocalCluster, spawn
-from coord.limits.sockets import ALL_INTERFACES
+from coord.net.sockets import ALL_INTERFACES
 from coord.node.disk_warnings import FREE_BYTES_WARNING
 
 EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"

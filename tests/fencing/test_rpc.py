@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from coord.client.channel import error_of
+from coord.client.transport.channel import error_of
 from coord.errors import InvalidArgument, StaleTerm
 from coord.fencing.rpc import TermInterceptor, ThreadTermInterceptor
 from coord.fencing.terms import Fences, headers

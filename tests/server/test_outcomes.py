@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent.drivers import sync_state
+from coord.agent.drivers import group_record
 from coord.api.v1 import admin_pb2, member_pb2
-from coord.client.channel import error_of
+from coord.client.transport.channel import error_of
 from coord.core.commands import DeleteGroup
 from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
 from coord.server.rpc.dispatch import Call
@@ -159,14 +159,14 @@ async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
 
 
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
-    monkeypatch.setattr(sync_state, "RPC_TIMEOUT_S", 0.3)
-    monkeypatch.setattr(sync_state, "TIMEOUT_MS", 300)
+    monkeypatch.setattr(group_record, "RPC_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(group_record, "TIMEOUT_MS", 300)
     async with running() as cluster:
         cluster.partition()
         identity = SimpleNamespace(
             group="g", endpoints=[cluster.leader.endpoint], tls=None, token="", discover=False
         )
-        client = sync_state.SyncState(identity, SystemClock())
+        client = group_record.SyncState(identity, SystemClock())
         with pytest.raises(OutcomeUnknown):
             await client.set_promotable(0, 1, "data", ("a",))
         with pytest.raises(Unavailable):

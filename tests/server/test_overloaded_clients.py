@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import coord
-from coord.agent.drivers.sync_state import SyncState
+from coord.agent.drivers.group_record import SyncState
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable

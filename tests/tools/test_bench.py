@@ -9,7 +9,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2
 from coord.api.v1.admin_pb2_grpc import AdminServiceStub
-from coord.client.channel import Tls, metadata_for
+from coord.client.transport.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
 from tools.bench import node_faults

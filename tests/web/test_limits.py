@@ -10,7 +10,7 @@ import pytest
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
-from coord.limits import http, ports
+from coord.limits import http, tcp_port
 from coord.limits.descriptors import HTTP_MAX
 from coord.limits.scheduler import BURST_S
 from coord.system import SystemClock
@@ -53,13 +53,13 @@ async def test_connections_count_before_their_tls_handshake(serving, tmp_path):
 
 
 async def test_new_connections_are_accepted_at_a_bounded_rate(serving, monkeypatch):
-    monkeypatch.setattr(ports, "CONNECTION_COST_S", 0.01)
+    monkeypatch.setattr(tcp_port, "CONNECTION_COST_S", 0.01)
     clock = SystemClock()
     async with serving() as port:
         started_s = clock.engine_s()
         checks = (exchange(port.server.port, request(b"GET /healthz")) for _ in range(12))
         assert set(await asyncio.gather(*checks)) == {200}
-        assert clock.engine_s() - started_s >= (11 * 0.01 - BURST_S) / ports.ACCEPT_SHARE
+        assert clock.engine_s() - started_s >= (11 * 0.01 - BURST_S) / tcp_port.ACCEPT_SHARE
 
 
 async def test_an_incomplete_request_head_times_out(serving, monkeypatch):

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from coord.agent.config.member import Identity, MemberConfig
 from coord.config.tables import Table
-from coord.limits.addresses import parse_listen
-from coord.limits.sockets import ALL_INTERFACES
+from coord.net.addresses import parse_listen
+from coord.net.sockets import ALL_INTERFACES
 
 
 def check_ports(tables: Sequence[Table], members: Sequence[MemberConfig]) -> None:

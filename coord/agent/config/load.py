@@ -20,8 +20,8 @@ from coord.errors import InvalidArgument
 from coord.host_clock import member_clock
 
 if TYPE_CHECKING:
-    from coord.client.channel import Tls
-    from coord.client.directory import NodeDirectory
+    from coord.client.transport.channel import Tls
+    from coord.client.transport.directory import NodeDirectory
 
 SOCKET_PATH_MAX: Final = 107
 """The kernel's limit for a Unix socket path, in bytes."""

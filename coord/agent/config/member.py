@@ -18,8 +18,8 @@ from coord.config.tables import Table
 from coord.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from coord.client.channel import Tls
-    from coord.client.directory import NodeDirectory
+    from coord.client.transport.channel import Tls
+    from coord.client.transport.directory import NodeDirectory
 
 
 class Run(IntEnum):
@@ -235,8 +235,13 @@ def _read_identity(
 def read_connection(table: Table, directory: Path) -> dict[str, Any]:
     """Reads the endpoints and credentials, as keyword arguments for `Identity`."""
     # Imported here because it loads gRPC, which `load.socket_of` must avoid.
-    from coord.client.channel import ENDPOINTS_VARIABLE, Tls, endpoints_or_default, read_token
-    from coord.client.directory import NodeDirectory
+    from coord.client.transport.channel import (
+        ENDPOINTS_VARIABLE,
+        Tls,
+        endpoints_or_default,
+        read_token,
+    )
+    from coord.client.transport.directory import NodeDirectory
 
     ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
     endpoints = table.texts("endpoints", allow_single=True)

@@ -8,10 +8,10 @@ from typing import Final
 
 from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity, lineage
+from coord.agent.drivers.group_record import GroupState, SyncState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
 from coord.agent.drivers.settings import Database, SynchronousMode
-from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.errors import Conflict, CoordError
 from coord.ports import Clock, MemberMs
 

@@ -1,4 +1,4 @@
-"""Member health: `checks` probes the program, and `http_server` answers load balancers.
+"""Member health: `checks` probes the program.
 
 `condition` is the state that the HTTP endpoint and `coord-agent status` report.
 """

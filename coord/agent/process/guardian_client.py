@@ -17,7 +17,7 @@ from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.procfs import kill_tree
-from coord.client.timers import DeadlineTimer
+from coord.client.runtime.timers import DeadlineTimer
 from coord.host_clock import PauseMeter, read_host_clock
 from coord.limits.fatal_errors import mark_essential
 from coord.ports import Clock, MemberMs

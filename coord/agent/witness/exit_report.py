@@ -8,8 +8,8 @@ from coord.agent import known_nodes
 from coord.agent.config.load import AgentConfig
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
-from coord.client.channel import Tls
-from coord.client.directory import NodeDirectory
+from coord.client.transport.channel import Tls
+from coord.client.transport.directory import NodeDirectory
 
 
 def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str, Any]:

@@ -10,9 +10,9 @@ import grpc.aio
 from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import Tls, Token
-from coord.client.directory import NodeDirectory
-from coord.client.pool import NodeChannels
+from coord.client.transport.channel import Tls, Token
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.pool import ChannelPool
 from coord.errors import Unavailable
 from coord.system import SystemClock, SystemRandomSource
 
@@ -45,7 +45,7 @@ class Reporter:
         """`state` is the agent's directory, which keeps the reports that are not accepted."""
         self._state = state
         # The same options as the members use, so that gRPC shares the connection.
-        self._nodes = NodeChannels(
+        self._nodes = ChannelPool(
             endpoints,
             tls=tls,
             token=token,

@@ -9,7 +9,7 @@ from coord.cli.options import CommandGroup, Settings
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import load
 from coord.errors import ConfigError
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 
 directory_option = click.option(
     "--dir",

@@ -20,7 +20,7 @@ from coord.cli.options import Command, Settings, parse_timeout
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
-from coord.client.directory import NodeDirectory
+from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError, NotFound
 from coord.limits.fatal_errors import exit_on_fatal_errors

@@ -24,7 +24,7 @@ from coord.cli.output.render import (
     wrap,
 )
 from coord.cli.rpc.endpoints import connect
-from coord.client.binding import identity_in
+from coord.client.transport.binding import identity_in
 from coord.wire.conditions import (
     Condition,
     assess_cluster,

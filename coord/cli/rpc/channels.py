@@ -6,8 +6,8 @@ from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 
-from coord.client.causes import DNS_FAILURE, connection_cause
-from coord.client.channel import (
+from coord.client.transport.causes import DNS_FAILURE, connection_cause
+from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     NEW_CONNECTION,
     OPTIONS,
@@ -24,7 +24,7 @@ class Unreachable(Exception):
     """No connection to an endpoint could be made, so nothing was sent. The message says why."""
 
 
-class ChannelPool:
+class CliChannels:
     """One channel per endpoint, opened on first use."""
 
     def __init__(

@@ -17,10 +17,10 @@ import click
 import grpc
 from google.protobuf.message import Message
 
-from coord.cli.rpc.channels import ChannelPool, Unreachable
+from coord.cli.rpc.channels import CliChannels, Unreachable
 from coord.cli.rpc.guard import ClusterGuard
-from coord.client.causes import proxy_note
-from coord.client.channel import error_of, metadata_for
+from coord.client.transport.causes import proxy_note
+from coord.client.transport.channel import error_of, metadata_for
 from coord.core.identity import ClusterIdentity
 from coord.errors import (
     Conflict,
@@ -122,7 +122,7 @@ class ClusterClient:
 
     def __init__(
         self,
-        channels: ChannelPool,
+        channels: CliChannels,
         *,
         timeout_ms: int | None = None,
         token: str = "",

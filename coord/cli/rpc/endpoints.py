@@ -14,11 +14,11 @@ import click
 import grpc
 
 from coord.cli.options import Settings
-from coord.cli.rpc.channels import ChannelPool
+from coord.cli.rpc.channels import CliChannels
 from coord.cli.rpc.client import ClusterClient
-from coord.client.binding import expected_cluster
-from coord.client.channel import TLS_SCHEMES, Tls, endpoints_or_default
-from coord.client.tls_files import TlsFiles
+from coord.client.transport.binding import expected_cluster
+from coord.client.transport.channel import TLS_SCHEMES, Tls, endpoints_or_default
+from coord.client.transport.tls_files import TlsFiles
 from coord.config import Config, load
 from coord.config.schema import Client, path_for_node
 from coord.errors import ConfigError
@@ -49,7 +49,7 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
             click.echo(f"warning: the TLS files will not work: {problem}", err=True)
         credentials = files.credentials()
     return ClusterClient(
-        ChannelPool(endpoints, credentials),
+        CliChannels(endpoints, credentials),
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
         expected=expected_cluster(settings.cluster),

@@ -1,11 +1,11 @@
-"""Keeps a command with one cluster. `coord.client.binding` has the rules."""
+"""Keeps a command with one cluster. `coord.client.transport.binding` has the rules."""
 
 import click
 from google.protobuf.message import Message
 
-from coord.cli.rpc.channels import ChannelPool
-from coord.client.binding import Answer, ClusterBinding
-from coord.client.survey import TIMEOUT_S, Metadata, ask_node, survey
+from coord.cli.rpc.channels import CliChannels
+from coord.client.transport.binding import Answer, ClusterBinding
+from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
 from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError
 from coord.ports import MemberMs
@@ -16,7 +16,7 @@ class ClusterGuard:
     """Unlike the SDK, coordctl must also read from nodes that do not know their cluster yet."""
 
     def __init__(
-        self, channels: ChannelPool, credentials: Metadata, expected: ClusterIdentity
+        self, channels: CliChannels, credentials: Metadata, expected: ClusterIdentity
     ) -> None:
         self._channels = channels
         self._credentials = credentials

@@ -1,6 +1,6 @@
 """The member's side of failsafe mode: a primary continues without the nodes while every possible
 successor promises not to take over.
 
-`tracker` has the rules, without I/O. `driver` connects them to `links`, the gRPC connections
+`tracker` has the rules, without I/O. `runner` connects them to `links`, the gRPC connections
 between members. `incarnation` decides which process counts as the same successor after a restart.
 """

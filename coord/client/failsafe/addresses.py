@@ -6,8 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from coord.errors import InvalidArgument
-from coord.limits.addresses import is_loopback, parse_listen
-from coord.limits.sockets import ALL_INTERFACES, bound_ip, resolve, wildcard
+from coord.net.addresses import is_loopback, parse_listen
+from coord.net.sockets import ALL_INTERFACES, bound_ip, resolve, wildcard
 
 LENGTH_MAX = 190
 """With a port added, the address must fit a node's limit for text. It would end the stream."""

@@ -12,14 +12,14 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
-from coord.client.channel import OPTIONS, open_channel
 from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import Incarnation
 from coord.client.failsafe.tracker import Listener, Peer
+from coord.client.transport.channel import OPTIONS, open_channel
 from coord.errors import Unavailable
-from coord.limits.addresses import join_address
-from coord.limits.sockets import NOT_LOCAL, bind
+from coord.net.addresses import join_address
+from coord.net.sockets import NOT_LOCAL, bind
 from coord.ports import RandomSource
 
 Answer: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]

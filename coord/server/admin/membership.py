@@ -31,7 +31,7 @@ from coord.errors import (
     rejected_at,
     settles_request,
 )
-from coord.limits.addresses import WILDCARD_REMEDY, is_wildcard
+from coord.net.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter

@@ -10,8 +10,8 @@ import grpc.aio
 from coord.config.tls import Identity
 from coord.errors import ConfigError
 from coord.grpc_events import prompt_events
-from coord.limits.addresses import join_address, split_address
-from coord.limits.sockets import ALL_INTERFACES, wildcard
+from coord.net.addresses import join_address, split_address
+from coord.net.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 
 # In quotes: this class takes parameters in its type stubs only.

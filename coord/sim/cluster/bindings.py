@@ -17,20 +17,12 @@ from coord import host_clock
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import (
-    aio,
-    callbacks,
-    calls,
-    driver,
-    endpoints,
-    hedging,
-    pool,
-    stream,
-    survey,
-    timers,
-)
-from coord.client.failsafe import driver as failsafe_driver
+from coord.client import aio, runner
+from coord.client.callbacks import calls, sequencer
+from coord.client.failsafe import runner as failsafe_runner
 from coord.client.registration import Registration
+from coord.client.runtime import timers
+from coord.client.transport import endpoints, hedging, pool, stream, survey
 from coord.core import pauses
 from coord.engine.storage import journal
 from coord.errors import CoordError
@@ -38,11 +30,11 @@ from coord.sim.env.kernel import START_TIME, TOKEN, current
 from coord.sim.patches import Patches
 
 INTERVALS = (
-    (driver, "OPEN_TIMEOUT_MS"),
-    (driver, "RESUME_TIMEOUT_MS"),
-    (driver, "REOPEN_MS"),
-    (driver, "CLOSE_TIMEOUT_MS"),
-    (failsafe_driver, "REOPEN_S"),
+    (runner, "OPEN_TIMEOUT_MS"),
+    (runner, "RESUME_TIMEOUT_MS"),
+    (runner, "REOPEN_MS"),
+    (runner, "CLOSE_TIMEOUT_MS"),
+    (failsafe_runner, "REOPEN_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
     (hedging, "EXPIRED_PAUSE_MS"),
     (pool, "SURVEY_PAUSE_MS"),
@@ -103,7 +95,7 @@ async def _register(socket: str, group: str, member: str) -> str:
     return caller.witness_id
 
 
-async def _observe(nodes: stream.ChannelPool, group: str, member: str) -> None:
+async def _observe(nodes: stream.StreamFactory, group: str, member: str) -> None:
     """Simulated nodes serve only session streams."""
 
 
@@ -135,7 +127,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
     try:
         patches.replace(aio, "Registration", SimRegistration)
         patches.replace(aio, "register", _register)
-        patches.replace(driver, "observe", _observe)
+        patches.replace(runner, "observe", _observe)
         patches.replace(guardian_client, "asyncio", _ASYNCIO)
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
         patches.replace(
@@ -152,9 +144,9 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         for module in (agent, procfs, monitor):
             patches.replace(module, "os", _OS)
         for module in (
-            driver,
-            failsafe_driver,
-            callbacks,
+            runner,
+            failsafe_runner,
+            sequencer,
             calls,
             agent,
             guardian_client,

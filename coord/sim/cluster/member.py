@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from coord.client.aio import Member
-from coord.client.directory import NodeDirectory
 from coord.client.records import Grant
+from coord.client.runtime.timers import POLL_MS
 from coord.client.session import Authority, LeaseTracker
-from coord.client.timers import POLL_MS
+from coord.client.transport.directory import NodeDirectory
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError

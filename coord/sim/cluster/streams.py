@@ -8,13 +8,13 @@ from functools import partial
 from typing import Any, Protocol
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.binding import Answer, identity_in
-from coord.client.directory import NodeDirectory
 from coord.client.failsafe import links
 from coord.client.failsafe.addresses import Addresses
-from coord.client.hedging import Unanswered
-from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
-from coord.client.survey import TIMEOUT_S
+from coord.client.transport.binding import Answer, identity_in
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.hedging import Unanswered
+from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
+from coord.client.transport.survey import TIMEOUT_S
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
 from coord.node.progress import CHECK_MS, ISOLATED_CHECKS, LATE_CHECKS
@@ -43,7 +43,7 @@ class StreamOwner(LinksOwner, Protocol):
     def check_ack(self, session: SessionId, sequence: int) -> None: ...
 
 
-class SimNodes(ChannelPool):
+class SimNodes(StreamFactory):
     def __init__(
         self, member: StreamOwner, nodes: Sequence[SimNode], directory: NodeDirectory
     ) -> None:
@@ -137,7 +137,7 @@ class SimStream(SessionStream):
 
     def __init__(
         self,
-        pool: ChannelPool,
+        pool: StreamFactory,
         member: StreamOwner,
         endpoint: str,
         node: SimNode,

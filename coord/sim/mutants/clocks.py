@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
-from coord.client import timers
-from coord.client.failsafe.driver import FailsafeDriver
+from coord.client.failsafe.runner import FailsafeRunner
+from coord.client.runtime import timers
 from coord.host_clock import PauseMeter
 from coord.sim.mutants.base import Mutant
 from coord.sim.patches import Patches
@@ -16,7 +16,7 @@ def promise_on_member_clock(patches: Patches) -> None:
         original(self, *args)
         self._tracker.failsafe.node_ms = self._pool.clock.member_ms
 
-    patches.wrap(FailsafeDriver, "__init__", create)
+    patches.wrap(FailsafeRunner, "__init__", create)
 
 
 CLOCK_MUTANTS = (

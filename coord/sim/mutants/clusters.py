@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from coord.client import binding
-from coord.client.binding import ClusterBinding
+from coord.client.transport import binding
+from coord.client.transport.binding import ClusterBinding
 from coord.core.fsm import restore
 from coord.core.identity import ClusterIdentity
 from coord.sim.mutants.base import Mutant

@@ -11,7 +11,7 @@ from typing import Any
 
 from coord.client import registration
 from coord.client.failsafe import tracker
-from coord.client.failsafe.driver import FailsafeDriver
+from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
 from coord.client.handoff import HandoffTracker
 from coord.client.registration import Registration
@@ -103,12 +103,12 @@ def takes_up_without_incarnation(patches: Patches) -> None:
 
 
 def any_incarnation_promises(patches: Patches) -> None:
-    def answer(original: Original, self: FailsafeDriver, peer: Peer, request: Any) -> Any:
+    def answer(original: Original, self: FailsafeRunner, peer: Peer, request: Any) -> Any:
         if listener := self._tracker.failsafe.listener:
             request.incarnation = listener.incarnation
         return original(self, peer, request)
 
-    patches.wrap(FailsafeDriver, "_answer", answer)
+    patches.wrap(FailsafeRunner, "_answer", answer)
 
 
 def link_test_is_a_promise(patches: Patches) -> None:
@@ -285,7 +285,7 @@ def no_grace_after_outage(patches: Patches) -> None:
 def state_file_is_proof(patches: Patches) -> None:
     """As if finding the file on another boot showed that its process has ended."""
 
-    def follow_lease(original: Original, self: FailsafeDriver) -> None:
+    def follow_lease(original: Original, self: FailsafeRunner) -> None:
         original(self)
         listener, known = self._tracker.failsafe.listener, self._registration._open_request
         if (
@@ -294,7 +294,7 @@ def state_file_is_proof(patches: Patches) -> None:
         ):
             self._registration.stopped(listener.certificate)
 
-    patches.wrap(FailsafeDriver, "follow_lease", follow_lease)
+    patches.wrap(FailsafeRunner, "follow_lease", follow_lease)
 
 
 def old_stop_is_proof(patches: Patches) -> None:

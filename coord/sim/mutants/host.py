@@ -1,4 +1,4 @@
-"""Mutants of the client driver, the agent, its guardian and its witness."""
+"""Mutants of the client runner, the agent, its guardian and its witness."""
 
 import logging
 from collections.abc import Callable
@@ -13,8 +13,8 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
 from coord.agent.witness import registry
-from coord.client import driver
-from coord.client.driver import SessionDriver
+from coord.client import runner
+from coord.client.runner import SessionRunner
 from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.env.kernel import current
@@ -81,16 +81,16 @@ def orphans_survive(patches: Patches) -> None:
 
 
 def driver_does_not_wait(patches: Patches) -> None:
-    def carry_out(original: Original, self: SessionDriver, action: Any) -> None:
+    def carry_out(original: Original, self: SessionRunner, action: Any) -> None:
         original(self, action)
         if isinstance(action, Demote):
             self._stopped(self._grant(action.slot, action.term))
 
-    patches.wrap(SessionDriver, "_execute", carry_out)
+    patches.wrap(SessionRunner, "_execute", carry_out)
 
 
 def driver_log_blocks(patches: Patches) -> None:
-    patches.replace(driver, "log", logging.getLogger("coord.sim.unqueued"))
+    patches.replace(runner, "log", logging.getLogger("coord.sim.unqueued"))
 
 
 def supervisor_does_not_wait(patches: Patches) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from coord.client import hedging
+from coord.client.transport import hedging
 from coord.engine import window
 from coord.engine.raft import snapshot_transfer
 from coord.engine.raft.handover import Handover

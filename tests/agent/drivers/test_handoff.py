@@ -97,7 +97,7 @@ def test_a_data_directory_is_refused_if_another_agent_or_server_uses_it(tmp_path
 
 LATE_IMPORTS = """
 import asyncio, sys
-from coord.agent.drivers.registry import create_driver
+from coord.agent.registry import create_driver
 from coord.agent.runtime import load_modules
 from coord.agent.config.load import load
 

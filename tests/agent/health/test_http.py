@@ -13,8 +13,8 @@ from coord import Replication, SyncMode
 from coord import ReplicationState as State
 from coord.agent.config.load import load
 from coord.agent.health.condition import Condition
-from coord.agent.health.http_routes import passes
-from coord.agent.health.http_server import CONNECTIONS_MAX
+from coord.agent.http.routes import passes
+from coord.agent.http.server import CONNECTIONS_MAX
 from coord.client.witness import ask
 from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 
 from coord.core.ids import NodeName
 from coord.engine.transport.peers import HelloCheck, PeerLinks
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Call, Envelope, Hello, Talk
 
 N1, N2, N3 = (NodeName(f"n{i}") for i in (1, 2, 3))

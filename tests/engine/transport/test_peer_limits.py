@@ -10,7 +10,7 @@ import uvloop
 from coord.config.certs import create_authority
 from coord.core.ids import NodeName
 from coord.engine.transport import peers
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Append, Envelope, Hello, Raft, Refusal
 from tests.engine.single_engine import SingleEngine
 from tests.engine.transport.nodes import (

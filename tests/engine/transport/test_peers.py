@@ -20,7 +20,7 @@ from coord.engine.transport import peers
 from coord.engine.transport.connection import Link
 from coord.engine.transport.peers import INBOUND_MAX
 from coord.errors import ConfigError
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Envelope, Hello
 from tests.engine.transport.nodes import (
     N1,

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
+from coord.agent.drivers.group_record import SyncState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action
 from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import SyncState
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.commands import RaiseLevel
 from coord.core.fsm.restore import restore_state

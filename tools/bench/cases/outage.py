@@ -26,9 +26,9 @@ from typing import Any
 import aiohttp
 
 from coord.agent.config.member import Identity
+from coord.agent.drivers.group_record import SyncState
 from coord.agent.drivers.postgres.settings import newest_programs
-from coord.agent.drivers.sync_state import SyncState
-from coord.client.channel import Tls
+from coord.client.transport.channel import Tls
 from coord.errors import CoordError, Unavailable
 from coord.system import SystemClock
 from tools.bench.report import print_progress

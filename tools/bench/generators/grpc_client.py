@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 import grpc.aio
 
-from coord.client.channel import metadata_for
+from coord.client.transport.channel import metadata_for
 from coord.grpc_events import prompt_events
 
 OPTIONS = (

@@ -11,9 +11,9 @@ import pymysql
 from pymysql.constants import CLIENT, CR, SERVER_STATUS
 from pymysql.cursors import DictCursor
 
-from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.errors import Unavailable
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 
 CONNECT_TIMEOUT_S: Final = 3
 QUERY_TIMEOUT_S: Final = 90
@@ -143,7 +143,7 @@ class Connections:
             raise pymysql.OperationalError(CR.CR_SSL_CONNECTION_ERROR, "the server offers no TLS")
         if connection.server_status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES:
             # `quoted` relies on backslash escapes.
-            connection.query("SET sql_mode = REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
+            connection.query("SET sql_mode = REPLACE(.sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
         return connection
 
 

@@ -9,7 +9,7 @@ from typing import ClassVar, Final
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.options import canonical, sql_value
-from coord.agent.drivers.mysql.semisync_server import NEVER_MS, Server
+from coord.agent.drivers.mysql.server import NEVER_MS, Server
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError, Unavailable
@@ -106,7 +106,7 @@ class Control(ABC):
 
     async def enforce(self, wanted: Variables) -> None:
         """Set the variables that have another value."""
-        columns = ", ".join(f"@@GLOBAL.{name} AS {name}" for name in wanted)
+        columns = ", ".join(f".GLOBAL.{name} AS {name}" for name in wanted)
         ((found,),) = await self.server.query_each(f"SELECT {columns}", timeout_s=READ_TIMEOUT_S)
         for name, value in wanted.items():
             if {"OFF": 0, "ON": 1}.get(found[name], found[name]) != value:

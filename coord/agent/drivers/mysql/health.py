@@ -8,7 +8,7 @@ from typing import Final
 
 from coord.agent.drivers.mysql.connections import error_number, rejected
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
-from coord.agent.drivers.mysql.semisync_server import Server
+from coord.agent.drivers.mysql.server import Server
 from coord.errors import Unavailable
 
 CONNECTION_LIMITS: Final = (1040, 1203, 1226)

@@ -1,4 +1,4 @@
-"""The MariaDB dialect of the driver in semisync.py.
+"""The MariaDB dialect of the driver in driver.py.
 
 A restarted replica does not report what its relay log holds, and deletes it when replication by
 GTID starts. That may be the only copy of an acknowledged commit, so the agent first has it applied
@@ -15,12 +15,12 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
+from coord.agent.drivers.mysql.driver import SemisyncDriver
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
-from coord.agent.drivers.mysql.semisync import SemisyncDriver
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
@@ -33,8 +33,8 @@ SEQUENCE_GAP: Final = 10**9
 """More transactions than a primary can have written since it last recorded its position."""
 UNKNOWN_THREAD: Final = 1094
 VARIABLES: Final = (
-    "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
-    "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
+    "SELECT CONCAT(.gtid_binlog_state, ',', .gtid_slave_pos) AS applied, "
+    ".GLOBAL.server_id AS writer, .read_only AS read_only, .rpl_semi_sync_slave_enabled AS acks"
 )
 
 
@@ -139,7 +139,7 @@ class MariadbControl(Control):
     async def _replay_relay_log(self) -> None:
         await self.execute("STOP SLAVE")
         (status,), (row,) = await self.server.query_each(
-            "SHOW SLAVE STATUS", "SELECT @@gtid_slave_pos AS applied", timeout_s=READ_TIMEOUT_S
+            "SHOW SLAVE STATUS", "SELECT .gtid_slave_pos AS applied", timeout_s=READ_TIMEOUT_S
         )
         file, offset = status["Relay_Log_File"], int(status["Relay_Log_Pos"])
         index = self.server.relay_log_index()
@@ -164,7 +164,7 @@ class MariadbControl(Control):
         next start, so sequence numbers are skipped too: the server refuses a replica whose
         position is in the gap."""
         await self._change_server_id()
-        (row,) = await self.server.query("SELECT @@gtid_domain_id AS domain")
+        (row,) = await self.server.query("SELECT .gtid_domain_id AS domain")
         used = {str(row["domain"]): 0} | _sequence_numbers((await self.read()).applied | recorded)
         for domain, number in used.items():
             await self.execute(

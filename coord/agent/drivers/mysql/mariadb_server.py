@@ -10,9 +10,9 @@ from coord.agent.drivers.mysql.configuration import write_private
 from coord.agent.drivers.mysql.layout import log_base
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
-from coord.agent.drivers.mysql.semisync_server import Server
+from coord.agent.drivers.mysql.server import Server
 from coord.errors import StorageError
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 
 POSITION: Final = "position"
 """In the scratch directory: the GTIDs of the copy, one per line."""
@@ -49,7 +49,7 @@ class MariadbProvisioner(Provisioner):
             await self._reset_replication(staging, socket)
 
     async def _reset_replication(self, staging: Staging, socket: str) -> None:
-        (row,) = await self._query(socket, "SELECT @@gtid_slave_pos, @@gtid_binlog_pos")
+        (row,) = await self._query(socket, "SELECT .gtid_slave_pos, .gtid_binlog_pos")
         applied, logged = row.values()
         # mariadb-backup copies no binary log, and records the position in a file.
         logged += "".join(f" {file.read_text()}" for file in staging.data.glob("*_binlog_info"))

@@ -1,4 +1,4 @@
-"""The MySQL dialect of the driver in semisync.py.
+"""The MySQL dialect of the driver in driver.py.
 
 Every promotion writes a term marker, an empty transaction whose number is the term. It shows that
 the promotion is complete even while the primary is read-only, and older agents wait for it. Markers
@@ -21,9 +21,9 @@ from coord.agent.drivers.mysql.control import (
     Control,
     Variables,
 )
+from coord.agent.drivers.mysql.driver import SemisyncDriver
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
-from coord.agent.drivers.mysql.semisync import SemisyncDriver
 from coord.agent.drivers.mysql.state import (
     RELAY_LOG_ERRORS,
     ReplicaStatus,
@@ -40,10 +40,10 @@ MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"
 UUID_FILE: Final = "auto.cnf"
 """A server that starts without it generates a new UUID."""
 AT_END: Final = "has read all relay log"
-COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
+COMMITTING: Final = "SELECT .GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
-    "SELECT @@gtid_executed AS applied, @@server_uuid AS writer, "
-    "NOT @@super_read_only AS writable, @@rpl_semi_sync_replica_enabled AS acks"
+    "SELECT .gtid_executed AS applied, .server_uuid AS writer, "
+    "NOT .super_read_only AS writable, .rpl_semi_sync_replica_enabled AS acks"
 )
 
 

@@ -9,9 +9,9 @@ from typing import Final
 from coord.agent.drivers.mysql.configuration import write_private
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner, Staging
-from coord.agent.drivers.mysql.semisync_server import Server
+from coord.agent.drivers.mysql.server import Server
 from coord.errors import Unavailable
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 
 log = logging.getLogger("coord.agent")
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from coord.agent.drivers.mysql.semisync_settings import (
+from coord.agent.drivers.mysql.settings import (
     ServerSettings,
     find_program,
     find_server,

@@ -27,7 +27,7 @@ from coord.agent.drivers.mysql.layout import (
 )
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import TOOL_TIMEOUT_S, Options, canonical, is_on, quoted
-from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.errors import Unavailable
 
 CANNOT_CONNECT: Final = 2003

@@ -13,15 +13,15 @@ import signal
 from typing import Final
 
 from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import POLL_S
 from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
-from coord.agent.drivers.mysql.semisync_server import FIRST
+from coord.agent.drivers.mysql.server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")

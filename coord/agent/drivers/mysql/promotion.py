@@ -10,7 +10,7 @@ from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.semisync_server import Server
+from coord.agent.drivers.mysql.server import Server
 from coord.errors import StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")

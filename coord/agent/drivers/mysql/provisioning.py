@@ -16,7 +16,7 @@ from coord.agent.drivers.mysql.configuration import NAME, PERSISTED, Configurati
 from coord.agent.drivers.mysql.connections import Connections, rejected
 from coord.agent.drivers.mysql.layout import DIRECTORIES, find_logs, locations
 from coord.agent.drivers.mysql.options import Options, option_file
-from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
@@ -91,7 +91,7 @@ class Provisioner(ABC):
         await self._directory.seal()
 
     async def clone(self, source: str, name: str, reason: str, *, expendable: bool) -> None:
-        columns = ", ".join(f"@@{one.replace('-', '_')} AS `{one}`" for one in FROM_SOURCE)
+        columns = ", ".join(f".{one.replace('-', '_')} AS `{one}`" for one in FROM_SOURCE)
         (row,) = await self._query(source, f"SELECT {columns}")
         inherited = {option: str(value) for option, value in row.items()}
         (row,) = await self._query(

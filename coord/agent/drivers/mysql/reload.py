@@ -19,7 +19,7 @@ from coord.agent.drivers.mysql.configuration import (
 from coord.agent.drivers.mysql.connections import Connections, error_number, rejected
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import PLUGINS, Options, parse, sql_value
-from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -131,7 +131,7 @@ class Reloader:
         if isinstance(self._settings, Mysql):
             # read_only stays on. Copying it afterwards cannot undo a promotion in between.
             statements.insert(0, "SET GLOBAL super_read_only = OFF")
-            statements.append("SET GLOBAL super_read_only = @@GLOBAL.read_only")
+            statements.append("SET GLOBAL super_read_only = .GLOBAL.read_only")
         await connections.query(socket, *statements, timeout_s=TIMEOUT_S)
 
     async def _set_options(self, old: Options, new: Options) -> Options:

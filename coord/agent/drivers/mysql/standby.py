@@ -7,6 +7,7 @@ from typing import Final
 
 from pymysql.constants import CR
 
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.connections import error_number
@@ -14,10 +15,9 @@ from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
-from coord.agent.drivers.mysql.semisync_server import EMPTY
+from coord.agent.drivers.mysql.server import EMPTY
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
 from coord.ports import NodeMs

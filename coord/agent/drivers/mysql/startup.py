@@ -5,10 +5,10 @@ import logging
 from typing import Final
 
 from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.semisync_server import DIVERGED, EMPTY
-from coord.agent.drivers.sync_state import GroupState
+from coord.agent.drivers.mysql.server import DIVERGED, EMPTY
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.ports import NodeMs
 

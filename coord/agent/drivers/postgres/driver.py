@@ -22,6 +22,7 @@ from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
+from coord.agent.drivers.group_record import GroupState, SyncState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.lineage import Acks, Action
@@ -40,7 +41,6 @@ from coord.agent.drivers.postgres.standby import Standby
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.core.replication import Replication

@@ -2,12 +2,12 @@
 
 from contextlib import closing
 
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import read_final_state, read_identifier
-from coord.agent.drivers.sync_state import GroupState
 
 
 def is_approved_upgrade(server: Server, group_state: GroupState) -> bool:

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from coord.agent.config.member import Identity
+from coord.agent.drivers.group_record import SyncState
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import Session
-from coord.agent.drivers.sync_state import SyncState
 from coord.core.replication import Replication
 from coord.errors import CoordError
 from coord.ports import Clock

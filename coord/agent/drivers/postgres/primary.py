@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import slots, verify
 from coord.agent.drivers.postgres.binaries import data_version
@@ -16,7 +17,6 @@ from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 

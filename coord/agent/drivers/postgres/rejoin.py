@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.agent.drivers import lineage
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action
 from coord.agent.drivers.postgres.binaries import data_version
@@ -18,7 +19,6 @@ from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
 from coord.agent.drivers.postgres.timeline import Control
-from coord.agent.drivers.sync_state import GroupState
 from coord.errors import CoordError, Unavailable
 
 log = logging.getLogger("coord.agent")

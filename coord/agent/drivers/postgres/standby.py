@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.agent.drivers.data_directory import DataDirectory
+from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import Action
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
@@ -15,7 +16,6 @@ from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
 from coord.ports import NodeMs

@@ -23,10 +23,10 @@ import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client import hedging
 from coord.client.cadence import heartbeat_wait_ms
-from coord.client.endpoints import BACKOFF_MS
-from coord.client.stream import READ_S, SPARE_IDLE_MS, TURN_SHARE, UNSENT_MAX
+from coord.client.transport import hedging
+from coord.client.transport.endpoints import BACKOFF_MS
+from coord.client.transport.stream import READ_S, SPARE_IDLE_MS, TURN_SHARE, UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
 
 GROUP_SIZE = 4

@@ -9,7 +9,7 @@ from itertools import cycle
 import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
-from coord.client.channel import metadata_for
+from coord.client.transport.channel import metadata_for
 from tools.bench.cluster import GROUP
 from tools.bench.generators.grpc_client import credentials_from_environment
 from tools.bench.generators.writes import run_benchmark

@@ -17,8 +17,8 @@ from queue import SimpleQueue
 from typing import NoReturn, TypeAlias, TypeVar, TypeVarTuple
 from weakref import WeakSet
 
-from coord.client.calls import check_callback, current_call
-from coord.client.watchdog import exit_with_children
+from coord.client.callbacks.calls import check_callback, current_call
+from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger, sdk_queue
 

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, field
 
-from coord.client.calls import Call
+from coord.client.callbacks.calls import Call
+from coord.client.callbacks.spawned import Spawned, describe
 from coord.client.records import Grant
-from coord.client.spawned import Spawned, describe
 
 
 @dataclass(slots=True, eq=False)

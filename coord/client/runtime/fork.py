@@ -17,8 +17,8 @@ from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from coord.client.calls import current_call
-from coord.client.green_threads import require_native_threads
+from coord.client.callbacks.calls import current_call
+from coord.client.runtime.green_threads import require_native_threads
 from coord.errors import ConfigError
 from coord.system import monotonic_s, sleep
 

@@ -1,7 +1,7 @@
 """Which cluster a client belongs to. Does no I/O.
 
 Every call names that cluster, and a node of any other refuses it. After a refusal, and before the
-first call, the client asks all its endpoints who they are (`coord.client.survey`), and
+first call, the client asks all its endpoints who they are (`coord.client.transport.survey`), and
 `ClusterBinding.settle` decides from the answers. That is the only way to another cluster.
 """
 

@@ -24,7 +24,7 @@ from coord.agent.drivers.mysql.control import Control
 from coord.agent.drivers.mysql.health import CONNECTION_LIMITS, Health
 from coord.agent.drivers.mysql.primary import Primary
 from coord.agent.drivers.mysql.promotion import catch_up, release_locks
-from coord.agent.drivers.mysql.semisync_server import EMPTY, PID_FILE
+from coord.agent.drivers.mysql.server import EMPTY, PID_FILE
 from coord.agent.drivers.mysql.standby import Standby
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState

@@ -8,7 +8,7 @@ from functools import partial
 from threading import Thread
 from typing import Any, TypeAlias
 
-from coord.client.processes import Process, descendants
+from coord.client.callbacks.processes import Process, descendants
 
 PRUNE_ABOVE = 64
 POLL_MS = 10

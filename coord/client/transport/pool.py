@@ -12,9 +12,9 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, types_pb2
-from coord.client.binding import Answer
-from coord.client.causes import connection_cause
-from coord.client.channel import (
+from coord.client.transport.binding import Answer
+from coord.client.transport.causes import connection_cause
+from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     MEMBER_OPTIONS,
     NEW_CONNECTION,
@@ -24,10 +24,10 @@ from coord.client.channel import (
     error_of,
     open_channel,
 )
-from coord.client.credentials import Credentials
-from coord.client.directory import NodeDirectory
-from coord.client.endpoints import Endpoints
-from coord.client.survey import Metadata, ask_node, survey
+from coord.client.transport.credentials import Credentials
+from coord.client.transport.directory import NodeDirectory
+from coord.client.transport.endpoints import Endpoints
+from coord.client.transport.survey import Metadata, ask_node, survey
 from coord.errors import Conflict, CoordError, OutcomeUnknown, Unauthenticated, Unavailable
 from coord.logqueue import sdk_logger
 from coord.ports import Clock, RandomSource
@@ -50,7 +50,7 @@ UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
 
-class NodeChannels:
+class ChannelPool:
     """One gRPC channel per node, opened on first use."""
 
     spares = 0

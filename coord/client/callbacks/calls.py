@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 
-from coord.client.spawned import Spawned
+from coord.client.callbacks.spawned import Spawned
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 

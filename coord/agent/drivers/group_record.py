@@ -16,9 +16,9 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Record
 from coord.agent.failsafe import FailsafeState
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import OPTIONS
 from coord.client.discovery import Client
-from coord.client.pool import NodeChannels
+from coord.client.transport.channel import OPTIONS
+from coord.client.transport.pool import ChannelPool
 from coord.errors import (
     Conflict,
     CoordError,
@@ -76,7 +76,7 @@ class SyncState:
             "token": identity.token or None,
             "discover": identity.discover,
         }
-        self._nodes = NodeChannels(
+        self._nodes = ChannelPool(
             identity.endpoints,
             clock=clock,
             rng=self._rng,

@@ -13,8 +13,8 @@ import grpc
 import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
-from coord.client.causes import DNS_FAILURE, connection_cause, proxy_note, proxy_option
-from coord.client.tls_files import TlsFiles
+from coord.client.transport.causes import DNS_FAILURE, connection_cause, proxy_note, proxy_option
+from coord.client.transport.tls_files import TlsFiles
 from coord.errors import (
     BY_REASON,
     CoordError,

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from coord.limits.listener import Connection, Listener
 from coord.limits.scheduler import LoopShare
-from coord.limits.sockets import bind_all, bound_ip, resolve
+from coord.net.sockets import bind_all, bound_ip, resolve
 from coord.ports import Clock
 
 BACKLOG: Final = 256

@@ -1,4 +1,4 @@
-"""A member's HTTP endpoint for load balancers. `http_routes` decides the responses."""
+"""A member's HTTP endpoint for load balancers. `routes` decides the responses."""
 
 import asyncio
 import logging
@@ -7,13 +7,13 @@ from typing import Final
 
 from aiohttp import web
 
-from coord.agent.health.http_routes import document, passes
+from coord.agent.http.routes import document, passes
 from coord.agent.member import ManagedMember
 from coord.errors import InvalidArgument, NotFound
-from coord.limits.addresses import is_loopback, join_address
 from coord.limits.http import HttpGuards
-from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
+from coord.limits.tcp_port import BoundedPort, open_port
+from coord.net.addresses import is_loopback, join_address
 from coord.system import SystemClock
 
 log = logging.getLogger("coord.agent")

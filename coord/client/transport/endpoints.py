@@ -13,7 +13,7 @@ configured one when it can. So a client that is configured with a proxy normally
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
-from coord.client.directory import NodeDirectory
+from coord.client.transport.directory import NodeDirectory
 from coord.ports import RandomSource
 
 BACKOFF_MS = (100, 300, 500)

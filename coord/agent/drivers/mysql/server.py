@@ -15,11 +15,11 @@ from coord.agent.drivers.mysql.layout import log_index
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
 from coord.agent.drivers.mysql.reload import Reloader
-from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
-from coord.limits.addresses import split_address
+from coord.net.addresses import split_address
 from coord.ports import RandomSource
 
 __all__ = ["DIVERGED", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]

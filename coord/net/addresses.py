@@ -4,7 +4,7 @@ import ipaddress
 import re
 from typing import Final
 
-from coord.limits.sockets import ALL_INTERFACES
+from coord.net.sockets import ALL_INTERFACES
 
 PORTS: Final = ("peer", "api", "http", "dns")
 """A node's ports. Each is the key of an advertised address in [[node]]."""

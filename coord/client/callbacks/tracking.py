@@ -25,9 +25,9 @@ from threading import Lock, Thread
 from types import FrameType
 from typing import Any
 
-from coord.client import processes
-from coord.client.calls import Call, current_call
-from coord.client.spawned import Job, Spawned, top_level_package
+from coord.client.callbacks import processes
+from coord.client.callbacks.calls import Call, current_call
+from coord.client.callbacks.spawned import Job, Spawned, top_level_package
 
 INTERMEDIARIES = {
     __name__,

@@ -12,8 +12,8 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
-from coord.client.binding import Answer, ClusterBinding, identity_in
-from coord.client.channel import error_of
+from coord.client.transport.binding import Answer, ClusterBinding, identity_in
+from coord.client.transport.channel import error_of
 from coord.core.identity import ANCESTORS_KEPT, EPOCH_MS, EPOCH_START_MS, ClusterIdentity
 from coord.core.state import AUDIT_KEPT
 from coord.errors import CoordError, Unavailable

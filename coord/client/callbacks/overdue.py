@@ -21,10 +21,10 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import takewhile
 
-from coord.client.activity import Activity
+from coord.client.callbacks.activity import Activity
+from coord.client.callbacks.processes import Process
+from coord.client.callbacks.watchdog import CHECK_MS, end_process, watchdog
 from coord.client.ownership import Ownership
-from coord.client.processes import Process
-from coord.client.watchdog import CHECK_MS, end_process, watchdog
 from coord.logqueue import sdk_logger
 from coord.ports import MemberMs
 

@@ -1,6 +1,6 @@
 """Connects a `LeaseTracker` to the network, timers and the application's callbacks.
 
-The driver passes the coordinator's messages to the tracker and executes the resulting actions in
+The runner passes the coordinator's messages to the tracker and executes the resulting actions in
 order. It makes no decisions about ownership. It runs in one event loop.
 """
 
@@ -17,18 +17,19 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import member_pb2
 from coord.client import drill
 from coord.client.backoff import PromotionBackoff
-from coord.client.callbacks import Callback, Callbacks
-from coord.client.calls import Call
+from coord.client.callbacks.calls import Call
+from coord.client.callbacks.overdue import OverdueCheck
+from coord.client.callbacks.sequencer import Callback, Callbacks
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
+from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
-from coord.client.overdue import OverdueCheck
 from coord.client.ownership import Ownership
 from coord.client.predecessor import Predecessor, observe
 from coord.client.records import Grant, Primary, primary_from_proto
 from coord.client.registration import Registration
+from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import (
     Action,
     Demote,
@@ -41,8 +42,7 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
-from coord.client.stream import ChannelPool, HedgedStreams
-from coord.client.timers import DeadlineTimer
+from coord.client.transport.stream import HedgedStreams, StreamFactory
 from coord.errors import (
     BY_REASON,
     AlreadyExists,
@@ -80,14 +80,14 @@ CLOSE_TIMEOUT_MS = 1_000
 """How long to wait for Close to be confirmed. If it is lost, the slots move when the lease ends."""
 
 
-class SessionDriver:
+class SessionRunner:
     """Runs one member: opens its sessions, sends its heartbeats and calls its callbacks."""
 
     def __init__(
         self,
         open_request: member_pb2.Open,
         registration: Registration,
-        pool: ChannelPool,
+        pool: StreamFactory,
         *,
         on_promote: Callback | None,
         on_demote: Callback | None,
@@ -125,7 +125,7 @@ class SessionDriver:
             on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
             lease=self._tracker.lease,
         )
-        self._failsafe = FailsafeDriver(
+        self._failsafe = FailsafeRunner(
             open_request.group,
             open_request.member,
             failsafe or Addresses(),

@@ -13,7 +13,7 @@ from coord.client.failsafe.tracker import AskPromise, Peer
 from coord.client.handoff import HandoffTracker
 from coord.client.registration import Registration
 from coord.client.session import Action, LeaseTracker
-from coord.client.stream import ChannelPool
+from coord.client.transport.stream import StreamFactory
 from coord.errors import Unavailable
 from coord.logqueue import sdk_logger
 from coord.ports import MemberMs
@@ -23,7 +23,7 @@ log = sdk_logger("coord.client")
 REOPEN_S = 1.0
 
 
-class FailsafeDriver:
+class FailsafeRunner:
     """Does nothing while the member's group is not in failsafe mode."""
 
     def __init__(
@@ -33,7 +33,7 @@ class FailsafeDriver:
         addresses: Addresses,
         tracker: LeaseTracker,
         registration: Registration,
-        pool: ChannelPool,
+        pool: StreamFactory,
         run_actions: Callable[[list[Action]], None],
     ) -> None:
         self._group, self._member = group, member

@@ -14,8 +14,8 @@ from typing import TypeVar
 
 import grpc
 
-from coord.client.channel import Tls, Token, metadata_for, read_token
-from coord.client.tls_files import TlsFiles
+from coord.client.transport.channel import Tls, Token, metadata_for, read_token
+from coord.client.transport.tls_files import TlsFiles
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 from coord.system import monotonic_s

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeAlias
 
-from coord.client.calls import Call, check_callback, current_call
-from coord.client.driver import SessionDriver
+from coord.client.callbacks.calls import Call, check_callback, current_call
+from coord.client.callbacks.spawned import POLL_MS, Spawned
 from coord.client.records import Grant
-from coord.client.spawned import POLL_MS, Spawned
+from coord.client.runner import SessionRunner
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
@@ -24,7 +24,7 @@ LATE_MS = 20
 class WorkRunner:
     """Starts the work and cancels it near the lease's end. `Callbacks` cancels it on demotion."""
 
-    def __init__(self, driver: SessionDriver, work: Work, slot: int, margin_ms: int | None) -> None:
+    def __init__(self, driver: SessionRunner, work: Work, slot: int, margin_ms: int | None) -> None:
         check_callback("work", work, "grant")
         if slot < 0:
             raise InvalidArgument(f"slot must be 0 or more, not {slot}")

@@ -10,7 +10,7 @@ import threading
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
-from coord.client.processes import Process, descendants, kill_trees
+from coord.client.callbacks.processes import Process, descendants, kill_trees
 from coord.logqueue import sdk_logger, sdk_queue, stderr
 from coord.system import monotonic_s, sleep
 

@@ -5,15 +5,15 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeAlias
 
-from coord.client import tracking
-from coord.client.activity import Activity
-from coord.client.calls import Call, current_call
-from coord.client.overdue import OverdueCheck
+from coord.client.callbacks import tracking
+from coord.client.callbacks.activity import Activity
+from coord.client.callbacks.calls import Call, current_call
+from coord.client.callbacks.overdue import OverdueCheck
+from coord.client.callbacks.spawned import POLL_MS, Spawned
 from coord.client.records import Grant
-from coord.client.spawned import POLL_MS, Spawned
 from coord.logqueue import sdk_logger
 
-log = sdk_logger(__name__)
+log = sdk_logger("coord.client.callbacks")
 
 Callback: TypeAlias = Callable[[Grant], Awaitable[object] | object]
 

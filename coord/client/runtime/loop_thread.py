@@ -12,8 +12,8 @@ from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
-from coord.client import grpc_log_filter
-from coord.client.fork import require_usable_grpc
+from coord.client.runtime import grpc_log_filter
+from coord.client.runtime.fork import require_usable_grpc
 from coord.errors import Unavailable
 
 Result = TypeVar("Result")

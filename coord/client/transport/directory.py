@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from coord.api.v1 import types_pb2
-from coord.client.binding import ClusterBinding, expected_cluster
+from coord.client.transport.binding import ClusterBinding, expected_cluster
 from coord.core.identity import ClusterIdentity
 from coord.core.nodes import NODES_MAX
 from coord.errors import InvalidArgument

@@ -13,15 +13,15 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client import hedging
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.links import Answer, GrpcLinks, Links
-from coord.client.pool import NodeChannels
+from coord.client.transport import hedging
+from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
 from coord.logqueue import sdk_logger
 from coord.ports import MemberMs
 
-log = sdk_logger(__name__)
+log = sdk_logger("coord.client.stream")
 
 UNSENT_MAX = 256
 """Maximum messages queued for a node. A member sends a few per second, so a full queue means that
@@ -51,7 +51,7 @@ OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], No
 OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
-class ChannelPool(NodeChannels):
+class StreamFactory(ChannelPool):
     """Channels that carry Session streams."""
 
     spares = 2
@@ -86,7 +86,7 @@ class SessionStream:
 
     def __init__(
         self,
-        pool: ChannelPool,
+        pool: StreamFactory,
         endpoint: str,
         on_message: OnMessage,
         on_end: OnEnd,
@@ -212,7 +212,7 @@ class HedgedStreams:
 
     def __init__(
         self,
-        pool: ChannelPool,
+        pool: StreamFactory,
         *,
         on_message: Callable[[member_pb2.SessionResponse], None],
         on_connected: Callable[[], None],

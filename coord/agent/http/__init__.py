@@ -1,0 +1,1 @@
+"""A member's HTTP endpoint for load balancers: `server` listens, and `routes` decides responses."""

@@ -1,0 +1,1 @@
+"""Network addresses: `addresses` parses and classifies them, and `sockets` listens on them."""
