@@ -1,7 +1,7 @@
 """Public names of earlier releases, declared as aliases of the current ones.
 
-The aliases are permanent and emit no warnings; see docs/compatibility.md. To rename something
-public, add its old name here:
+The aliases are permanent and emit no warnings; see docs/reference/compatibility.md. To rename
+something public, add its old name here:
 
 - a module: `MODULES`.
 - a class, function or constant: `NAMES`. Its module ends with `add_aliases(globals())`.

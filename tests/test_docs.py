@@ -43,7 +43,7 @@ def test_the_readme_links_to_every_page():
 
 
 def test_every_deployment_file_is_listed():
-    page = (ROOT / "docs/deployment-files.md").read_text()
+    page = (ROOT / "docs/how-to/deployment-files.md").read_text()
     files = [*ROOT.glob("deploy/**/*"), *ROOT.glob("examples/kubernetes/*.yaml")]
     names = [str(file.relative_to(ROOT)) for file in files if file.is_file()]
     assert [name for name in names if f"| `{name}` |" not in page] == []

@@ -1,4 +1,5 @@
-"""Checks docs/features.md: its tests exist, its commands parse, its walk-through is accurate."""
+"""Checks docs/development/features.md: its tests exist, its commands parse, its walk-through is
+accurate."""
 
 import asyncio
 import json
@@ -16,7 +17,7 @@ from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs/features.md"
+PAGE = ROOT / "docs/development/features.md"
 SETTINGS = '[[group]]\nname = "payments"\nlease = "4s"\n'
 TIMEOUT_S = 120
 OPERATOR = r"[\w.-]+@[\w.-]+( \([^)]*\))?"

@@ -118,26 +118,26 @@ def cluster_shell(shell: GuideShell) -> Iterator[GuideShell]:
 
 
 def test_install_guide_sets_up_three_machines(shell: GuideShell) -> None:
-    output = shell.run_guide("install.md", until="## 4.")
+    output = shell.run_guide("how-to/install.md", until="## 4.")
     assert "cluster.toml is valid: 3 nodes, 1 group" in output
     assert "systemctl restart coordd@n1.service" in output
 
 
 def test_security_guide_creates_certificates_and_tokens(shell: GuideShell) -> None:
-    output = shell.run_guide("security.md", until="## Rotate the CA")
+    output = shell.run_guide("how-to/security.md", until="## Rotate the CA")
     assert "[[access]]" in output
 
 
 def test_security_guide_reads_the_audit_log(cluster_shell: GuideShell) -> None:
     cluster_shell.run("coordctl pause payments --reason upgrade")
-    output = cluster_shell.run_guide("security.md", since="## The audit log")
+    output = cluster_shell.run_guide("how-to/security.md", since="## The audit log")
     assert "pause" in output
     assert "none modified or missing" in output
 
 
 def test_nodes_guide_adds_replaces_and_removes_a_node(cluster_shell: GuideShell) -> None:
     first_free = int(cluster_shell.environment["COORD_ENDPOINTS"].rpartition(":")[2]) + 2
-    guide = (ROOT / "docs/nodes.md").read_text()
+    guide = (ROOT / "docs/how-to/nodes.md").read_text()
     for number in range(3):
         guide = guide.replace(f"10.0.0.4:7{number}01", f"127.0.0.1:{first_free + number}")
     commands = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
@@ -153,13 +153,13 @@ def test_nodes_guide_adds_replaces_and_removes_a_node(cluster_shell: GuideShell)
 
 def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> None:
     first = cluster_shell.run('cat "$ROOT/n1.pid"')
-    output = cluster_shell.run_guide("nodes.md", since="## Upgrade", until="## When")
+    output = cluster_shell.run_guide("how-to/nodes.md", since="## Upgrade", until="## When")
     assert "Same state on 3 nodes: n1, n2 and n3" in output
     assert cluster_shell.run('cat "$ROOT/n1.pid"') != first
 
 
 def test_backup_guide_recovers_from_quorum_loss(cluster_shell: GuideShell) -> None:
-    guide = (ROOT / "docs/backup.md").read_text()
+    guide = (ROOT / "docs/how-to/backup.md").read_text()
     blocks = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
     nightly, stale, stop, last, new_id, epoch, restore, start, check, _ = blocks
     data = cluster_shell.root / "var/lib/coord"

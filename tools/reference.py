@@ -40,15 +40,17 @@ def _render_command(context: click.Context) -> Iterator[str]:
 
 def render_configuration() -> Iterator[str]:
     yield "# Configuration reference\n"
-    yield "Nodes read `cluster.toml`. For `agent.toml`, see [coord-agent](../agent.md), and for its"
-    yield "database sections [PostgreSQL](../postgres-configuration.md) and"
-    yield "[MariaDB and MySQL](../mysql-configuration.md).\n"
+    yield "Nodes read `cluster.toml`. For `agent.toml`, see [coord-agent](../how-to/agent.md),"
+    yield "and for its database sections"
+    yield "[PostgreSQL](../how-to/databases/postgres-configuration.md) and"
+    yield "[MariaDB and MySQL](../how-to/databases/mysql-configuration.md).\n"
     yield "## cluster.toml\n"
     yield "This is the repository's example, which shows every key.\n"
     yield f"```toml\n{(ROOT / 'cluster.toml').read_text()}```\n"
     yield "## Group settings\n"
     yield "Each is a key of `[[group]]` and, with dashes, an option of `coordctl group create` and"
-    yield "`coordctl group set`. [Failover](../failover.md) explains how they interact.\n"
+    yield "`coordctl group set`. [Failover](../explanation/failover.md) explains how they"
+    yield "interact.\n"
     yield "| setting | type | default | meaning |\n| --- | --- | --- | --- |"
     for setting in GROUP_SETTINGS:
         kind = setting.kind.value

@@ -4,5 +4,5 @@ A node runs Raft, lease renewals and all its ports on one event loop, in one pro
 blocks the loop, or uses up descriptors or memory, can therefore make a healthy primary lose its
 lease. `scheduler` bounds event loop time, `quota` open calls and buffers, `descriptors`, `listener`
 and `tcp_port` connections, `http` HTTP input, and `logs` the log lines that a client can cause.
-docs/limits.md lists every limit.
+docs/reference/limits.md lists every limit.
 """

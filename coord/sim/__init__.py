@@ -12,5 +12,5 @@ node's I/O loop, the server's handlers, gRPC and the agent's parent are models.
 - `scenario`: scripted runs with a readable transcript
 
 The seed determines everything, including the options: it gives the same run on any machine. Read
-`runner` first, then `checks.safety`. docs/simulator.md describes how to use it.
+`runner` first, then `checks.safety`. docs/development/simulator.md describes how to use it.
 """

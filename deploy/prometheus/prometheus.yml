@@ -1,4 +1,4 @@
-# Scrapes a cluster with TLS, as docs/install.md sets it up. Change the addresses, and copy the
+# Scrapes a cluster with TLS, as docs/how-to/install.md sets it up. Change the addresses, and copy the
 # cluster's ca.crt to coord-ca.crt. Prometheus looks for the files in this file's directory.
 # For nodes without TLS, remove `scheme` and `tls_config`.
 global:

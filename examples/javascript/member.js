@@ -1,7 +1,7 @@
 // A member of a group with one primary, for services that are not written in Python.
 //
 // The server decides who is primary; the client must know when to stop. Every client, in any
-// language, has to follow the numbered rules. They are explained in docs/protocol.md.
+// language, has to follow the numbered rules. They are explained in docs/reference/protocol.md.
 
 'use strict'
 

@@ -41,7 +41,7 @@ data:
 
     [security]
     # Plain text. The NetworkPolicy below restricts access to the nodes. If your network does not
-    # enforce it, or traffic can be intercepted, use certificates (docs/security.md).
+    # enforce it, or traffic can be intercepted, use certificates (docs/how-to/security.md).
     insecure = "really"
     # Otherwise whoever reads the metrics could also move primaries, through the dashboard.
     http_read_only = true

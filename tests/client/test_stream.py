@@ -1,4 +1,5 @@
-"""coord.client.transport.stream and hedging: which paths a member tries, and when. Time is simulated."""
+"""coord.client.transport.stream and hedging: which paths a member tries, and when. Time is
+simulated."""
 
 from types import SimpleNamespace
 

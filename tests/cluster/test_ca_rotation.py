@@ -1,4 +1,4 @@
-"""The CA rotation of docs/security.md, on three real nodes with real members.
+"""The CA rotation of docs/how-to/security.md, on three real nodes with real members.
 
 Each machine is a directory. `sudo` and `systemctl` are stubs, and the test copies the files that
 the guide tells the reader to copy.
@@ -23,7 +23,7 @@ from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
 from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster
 
-GUIDE = Path(__file__).parents[2] / "docs/security.md"
+GUIDE = Path(__file__).parents[2] / "docs/how-to/security.md"
 NODES = ("n1", "n2", "n3")
 TIMEOUT_S = 60
 SECURITY = """

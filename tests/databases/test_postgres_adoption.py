@@ -157,7 +157,7 @@ def test_migration_from_patroni(cluster):
 
 @pytest.mark.matrix
 def test_major_upgrade(cluster):
-    """From PostgreSQL 15 to the version under test, as in docs/postgres-upgrade.md."""
+    """From PostgreSQL 15 to the version under test, as in the guide `postgres-upgrade.md`."""
     a, b = cluster.a, cluster.b
     old_bin = cluster.settings["programs"] = find_programs(15)
     initdb(a, binaries=old_bin)

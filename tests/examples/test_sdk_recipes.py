@@ -1,4 +1,4 @@
-"""Runs the recipes of docs/sdk.md with the real servers, against a real node."""
+"""Runs the recipes of docs/how-to/sdk.md with the real servers, against a real node."""
 
 import json
 import os
@@ -16,7 +16,7 @@ import coord.sync
 import coord.testing
 from tests.client.programs import Programs, wait_for
 
-PAGE = (Path(__file__).parents[2] / "docs/sdk.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/how-to/sdk.md").read_text()
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))
 WORKING = "working in term"
 

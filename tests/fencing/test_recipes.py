@@ -1,4 +1,4 @@
-"""Runs each Python example of docs/fencing.md."""
+"""Runs each Python example of docs/how-to/fencing.md."""
 
 import ast
 import inspect
@@ -13,7 +13,7 @@ from sqlalchemy import orm
 
 from coord.errors import StaleTerm
 
-PAGE = (Path(__file__).parents[2] / "docs/fencing.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/how-to/fencing.md").read_text()
 RECIPES = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
 SQLITE, *POSTGRES, FENCES = RECIPES
 

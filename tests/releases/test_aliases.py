@@ -105,7 +105,7 @@ def test_a_program_with_old_names_type_checks(tmp_path):
 
 
 def test_every_alias_is_documented():
-    table = (ROOT / "docs/compatibility.md").read_text().partition("## Renamed")[2]
+    table = (ROOT / "docs/reference/compatibility.md").read_text().partition("## Renamed")[2]
     aliases = [compat.MODULES, *compat.NAMES.values(), *compat.KEYWORDS.values()]
     aliases += map(attribute_aliases, ATTRIBUTES)
     names = {name for pairs in aliases for pair in pairs.items() for name in pair}

@@ -22,7 +22,7 @@ def make_record(results, *, quick=False, etcd="3.5.16"):
 @pytest.fixture
 def checkout(tmp_path):
     root = tmp_path / "checkout"
-    (root / "docs").mkdir(parents=True)
+    (root / "docs/reference").mkdir(parents=True)
     for page in (PAGE, "README.md"):
         shutil.copy(ROOT / page, root / page)
     return root
@@ -35,7 +35,7 @@ def test_a_partial_run_is_rendered_with_its_gaps_and_an_outdated_etcd(checkout, 
     assert "| failed requests | not measured |" in text
     assert "this etcd is outdated" in text
     assert render(records, tmp_path, checkout).read_text() == text
-    assert json.loads((checkout / "docs/performance.json").read_text()) == records
+    assert json.loads((checkout / "docs/reference/performance.json").read_text()) == records
 
 
 def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):

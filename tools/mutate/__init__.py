@@ -1,1 +1,2 @@
-"""Measures the strength of the tests with generated mutants. See docs/contributing.md."""
+"""Measures the strength of the tests with generated mutants. See
+docs/development/contributing.md."""

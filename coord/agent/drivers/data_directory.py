@@ -2,7 +2,8 @@
 
 To create or clone: `stage`, fill the directory, `install`. To rewind: `check_out`, run the tool,
 `check_in`. After a crash at any step, `recover` leaves the old database or the new one; only a
-half-done rewind leaves none. See the storage package for how, and docs/recovery.md for operators.
+half-done rewind leaves none. See the storage package for how, and docs/how-to/databases/recovery.md
+for operators.
 """
 
 import asyncio

@@ -3,5 +3,5 @@
 Read `stepper` (the step cycle), then `replication` (the path of a message) and `validation` (log
 matching). `core` declares the Raft state machine, and `syncobj` implements it with the library.
 `election` adds PreVote, `membership` changes the voters, and `backoff` adapts timeouts to slow
-nodes. docs/raft.md lists which parts are the library's.
+nodes. docs/development/raft.md lists which parts are the library's.
 """

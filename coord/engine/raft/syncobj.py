@@ -2,7 +2,8 @@
 
 `SyncObj` subclasses the library's class to implement `RaftCore`. It keeps the election, the timing
 of appends and the commit rule, and disables or replaces the rest. `SyncObjEngine` is the complete
-`coord.engine.port.Engine` built on it. D-numbers refer to the defects listed in docs/raft.md.
+`coord.engine.port.Engine` built on it. D-numbers refer to the defects listed in
+docs/development/raft.md.
 """
 
 from collections.abc import Callable, Sequence

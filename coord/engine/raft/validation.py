@@ -1,7 +1,7 @@
 """Log matching, and other checks that messages must pass before PySyncObj sees them.
 
 These are functions over a log, with no state of their own. D-numbers refer to the library defects
-listed in docs/raft.md.
+listed in docs/development/raft.md.
 """
 
 from dataclasses import dataclass

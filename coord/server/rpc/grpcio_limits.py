@@ -1,7 +1,7 @@
 """The limits of the gRPC port that old versions of grpcio do not enforce.
 
 coord accepts those versions so that its SDK can be installed beside other packages. A node works
-with them, but a client can overload it more easily. See docs/limits.md.
+with them, but a client can overload it more easily. See docs/reference/limits.md.
 """
 
 import logging

@@ -1,7 +1,7 @@
 """Mutants of failsafe mode: the member's rules in `client.failsafe.tracker`, and the coordinator's
 in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from both.
 
-docs/simulator.md lists the safeguards that have no mutant.
+docs/development/simulator.md lists the safeguards that have no mutant.
 """
 
 from collections.abc import Callable

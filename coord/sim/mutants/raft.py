@@ -1,9 +1,9 @@
 """Mutants of the Raft safeguards that coord adds to PySyncObj.
 
-The D-numbers refer to the list of library defects in docs/raft.md. Some have no mutant, because
-no simulated schedule reaches them or no invariant depends on them: oversized commands (D7), steps
-that fail halfway (D8: the process exits), input from unknown peers (D10), forks (D11), performance
-(D13, D20, D21), and hash seeds and clocks (D22, D23). tests/engine covers those.
+The D-numbers refer to the list of library defects in docs/development/raft.md. Some have no mutant,
+because no simulated schedule reaches them or no invariant depends on them: oversized commands (D7),
+steps that fail halfway (D8: the process exits), input from unknown peers (D10), forks (D11),
+performance (D13, D20, D21), and hash seeds and clocks (D22, D23). tests/engine covers those.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,5 @@
-"""Elections: defects D2, D9 and D17 of docs/raft.md, each with and without its safeguard."""
+"""Elections: defects D2, D9 and D17 of docs/development/raft.md, each with and without its
+safeguard."""
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole

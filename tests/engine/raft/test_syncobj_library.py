@@ -1,5 +1,5 @@
-"""Disabled library features: defects D1, D7, D8, D10, D11, D19 and D21 to D23 of docs/raft.md, each
-with and without its safeguard."""
+"""Disabled library features: defects D1, D7, D8, D10, D11, D19 and D21 to D23 of
+docs/development/raft.md, each with and without its safeguard."""
 
 import os
 import pickle

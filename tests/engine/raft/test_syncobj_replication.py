@@ -1,5 +1,5 @@
-"""Replication: defects D3 to D6, D12 to D15, D18 and D20 of docs/raft.md, each with and without its
-safeguard."""
+"""Replication: defects D3 to D6, D12 to D15, D18 and D20 of docs/development/raft.md, each with and
+without its safeguard."""
 
 import copy
 from dataclasses import replace

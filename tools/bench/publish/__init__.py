@@ -1,4 +1,4 @@
-"""The run that docs/performance.md publishes.
+"""The run that docs/reference/performance.md publishes.
 
 parts   the commands of that run, and which of them run together
 tables  their results as Markdown

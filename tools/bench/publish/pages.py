@@ -1,4 +1,5 @@
-"""Rewrite the generated blocks of docs/performance.md and the README. Other text is kept."""
+"""Rewrite the generated blocks of docs/reference/performance.md and the README. Other text is
+kept."""
 
 import json
 import re
@@ -11,7 +12,7 @@ from tools.bench.publish.parts import Records
 from tools.bench.publish.plots import PLOTS
 from tools.bench.publish.tables import MISSING, TABLES
 
-PAGE = "docs/performance.md"
+PAGE = "docs/reference/performance.md"
 BLOCK = re.compile(r"^<!-- bench: (\S+) -->$.*?^<!-- end -->$", re.M | re.S)
 
 
@@ -21,13 +22,14 @@ def render(records: Records, out: Path, root: Path = ROOT) -> Path | None:
         return None
     target = out if any(record["quick"] for record in records.values()) else root
     (target / "docs/images").mkdir(parents=True, exist_ok=True)
+    (target / PAGE).parent.mkdir(exist_ok=True)
     blocks = {name: format_table(records) for name, format_table in TABLES.items()}
     for name, plot in PLOTS.items():
         blocks[name] = f"Plot: {MISSING}."
         if figure := plot.draw(records):
             image = f"images/{name.removesuffix('-plot')}.png"
             figure.savefig(target / "docs" / image, dpi=110)
-            blocks[name] = f"![{plot.description}]({image})"
+            blocks[name] = f"![{plot.description}](../{image})"
     for page in (PAGE, "README.md"):
         (target / page).write_text(fill_blocks((root / page).read_text(), blocks))
     lines = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in records.items())

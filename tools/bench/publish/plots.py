@@ -1,4 +1,5 @@
-"""The plots of docs/performance.md. Each function returns None if its part has no results."""
+"""The plots of docs/reference/performance.md. Each function returns None if its part has no
+results."""
 
 from collections.abc import Callable, Mapping, Sequence
 from statistics import median

@@ -1,4 +1,4 @@
-"""The tables of docs/performance.md and the README, by the name of their block."""
+"""The tables of docs/reference/performance.md and the README, by the name of their block."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,8 @@
 """Pauses the machine of two primaries, an agent's program and an SDK member, for longer than their
 lease, and measures how long they then run beside their successors.
 
-docs/guarantees.md states the results. This is the only step in which two programs may run at once.
+docs/explanation/guarantees.md states the results. This is the only step in which two programs may
+run at once.
 """
 
 import asyncio

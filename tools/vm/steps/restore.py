@@ -1,4 +1,4 @@
-"""The backup and the restore of docs/backup.md."""
+"""The backup and the restore of docs/how-to/backup.md."""
 
 from tools.vm.checks import require
 from tools.vm.manual import section
@@ -8,16 +8,16 @@ from tools.vm.testbed import Testbed
 async def back_up_and_restore(testbed: Testbed) -> None:
     """Back up, lose two nodes' data, and restore from the survivor."""
     workstation, (survivor, *others) = testbed.workstation, testbed.guests
-    guide = section("backup.md", "## Restore after losing")
+    guide = section("how-to/backup.md", "## Restore after losing")
     old = await testbed.healthy_service()
-    await survivor.run(section("backup.md", "## Take a backup\n").block())
+    await survivor.run(section("how-to/backup.md", "## Take a backup\n").block())
     await workstation.run("coordctl group create after-backup")
     await testbed.healthy_nodes()
 
     for guest in others:
         node = guest.name
         await guest.run(f"sudo systemctl stop coordd@{node}; sudo rm -r /var/lib/coord/{node}")
-    await survivor.run(section("backup.md", "## Take a backup without").block())
+    await survivor.run(section("how-to/backup.md", "## Take a backup without").block())
 
     await testbed.run_everywhere(guide.block("disable --now"))
     await survivor.run(guide.block("backup save"))

@@ -1,4 +1,4 @@
-"""The rolling upgrade of docs/nodes.md, from the previous release to the checkout."""
+"""The rolling upgrade of docs/how-to/nodes.md, from the previous release to the checkout."""
 
 import hashlib
 
@@ -36,7 +36,7 @@ async def upgrade(testbed: Testbed) -> None:
     await testbed.run_everywhere(REMOVE_COORD)
     await testbed.run_everywhere(INSTALL_PREVIOUS)
 
-    guide = section("nodes.md", "## Upgrade")
+    guide = section("how-to/nodes.md", "## Upgrade")
     set_up, verify = guide.block("setup-debian").splitlines()
     async with testbed.undisturbed_primary():
         await _require_code(testbed, (testbed.previous_release / SAMPLE).read_bytes())
@@ -62,7 +62,7 @@ async def upgrade(testbed: Testbed) -> None:
 async def _reload_agent(guest: Guest) -> None:
     agent = "sudo ss -Htnp 'dport = :7101' | grep -o 'pid=[0-9]*' | sort -u"
     before = await eventually(lambda: guest.run(agent))
-    await guest.run(section("install.md", "## Routine tasks").inline("reload coord-agent"))
+    await guest.run(section("how-to/install.md", "## Routine tasks").inline("reload coord-agent"))
 
     async def replaced() -> None:
         after = await guest.run(agent)
