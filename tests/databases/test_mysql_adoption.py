@@ -70,7 +70,7 @@ def test_a_primary_and_its_replica_keep_their_data_and_settings(cluster):
     for obstacle in ("coord.database", f"log-bin={logs}/shop-bin", "'root'@", "no-such-option"):
         assert obstacle in output
     a.options, a.settings["config_file"] = [], config  # The settings of b are in its logs.
-    query = "SELECT .server_id, .log_bin_basename, .max_connections, .skip_name_resolve"
+    query = "SELECT @@server_id, @@log_bin_basename, @@max_connections, @@skip_name_resolve"
     before = [host.sql(query) for host in (a, b)]
     inode = (b.data / "ibdata1").stat().st_ino
     for host in (b, a):

@@ -57,7 +57,7 @@ def test_changes_by_hand_are_undone(make_cluster):
     b.sql("STOP REPLICA")
     a.sql(dialect(a, "SET PERSIST rpl_semi_sync_source_enabled = 0"), "SET GLOBAL sync_binlog = 0")
     a.sql(dialect(a, "SET GLOBAL rpl_semi_sync_source_timeout = 1"))
-    restored = ".sync_binlog AND .rpl_semi_sync_source_enabled AND .rpl_semi_sync_source_timeout"
+    restored = "@@sync_binlog AND @@rpl_semi_sync_source_enabled AND @@rpl_semi_sync_source_timeout"
     wait_for(lambda: a.value(dialect(a, f"SELECT {restored} > 1")), "settings are restored", 20)
     with ThreadPoolExecutor() as pool:
         commit = pool.submit(a.insert)
@@ -71,7 +71,7 @@ def test_changes_by_hand_are_undone(make_cluster):
 
     cluster.stop_coordinator()
     b.sql("SET GLOBAL read_only = OFF")
-    wait_for(lambda: b.value("SELECT .read_only"), "fenced without a coordinator")
+    wait_for(lambda: b.value("SELECT @@read_only"), "fenced without a coordinator")
 
 
 def test_no_standby_follows_a_primary_that_continued_alone(cluster):

@@ -43,11 +43,11 @@ def test_required_tls_with_a_long_password_and_a_reload(cluster):
     b.options = []
     for host in (a, b):
         host.reload()
-        wait_for(lambda host=host: host.value("SELECT .max_allowed_packet") == 32 << 20)
+        wait_for(lambda host=host: host.value("SELECT @@max_allowed_packet") == 32 << 20)
         wait_for(lambda host=host: "restart pending: back-log" in host.log())
         assert_denied(host, "root", "")
         assert_denied(host, "coord", old)
-    wait_for(lambda: b.value("SELECT .GLOBAL.wait_timeout") == 28800)
+    wait_for(lambda: b.value("SELECT @@GLOBAL.wait_timeout") == 28800)
     b.sql("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")  # Needs the new password.
     a.insert(3)
     wait_for(lambda: b.count() == 3)

@@ -86,12 +86,12 @@ def test_no_session_keeps_the_server_id_of_a_restored_copy(cluster):
     """Its commits would count as errant at the next failover."""
     roll_back_primary(cluster)
     with cluster.a.connect() as pooled, pooled.cursor() as cursor:
-        old_id = cluster.a.value("SELECT .global.server_id")
+        old_id = cluster.a.value("SELECT @@global.server_id")
         reboot(cluster.b)
         wait_for_rows(21, cluster.a)
-        assert cluster.a.value("SELECT .global.server_id") != old_id
+        assert cluster.a.value("SELECT @@global.server_id") != old_id
         with pytest.raises(SQL_ERRORS):
-            cursor.execute("SELECT .server_id")
+            cursor.execute("SELECT @@server_id")
 
 
 @pytest.mark.matrix
@@ -190,7 +190,7 @@ def test_a_voided_synchronous_setting_is_restored(cluster):
     else:
         name = f"rpl_semi_sync_{'master' if cluster.database == 'mariadb' else 'source'}_enabled"
         a.sql(f"SET GLOBAL {name} = OFF")
-        query = f"SELECT .{name}"
+        query = f"SELECT @@{name}"
     wait_for(lambda: a.value(query), "commits wait for a standby again")
     a.insert(20)
     cluster.wait_for_standby(b, a)

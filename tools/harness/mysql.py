@@ -160,7 +160,7 @@ class MysqlPaymentClient:
                     while not self._stopped:
                         number += 1
                         with connection.cursor() as cursor:
-                            cursor.execute("SELECT .read_only")
+                            cursor.execute("SELECT @@read_only")
                             if cursor.fetchone() != (0,):  # read_only does not stop superusers.
                                 break
                             cursor.execute(f"INSERT INTO shop.payments VALUES ({number})")

@@ -143,7 +143,7 @@ class Connections:
             raise pymysql.OperationalError(CR.CR_SSL_CONNECTION_ERROR, "the server offers no TLS")
         if connection.server_status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES:
             # `quoted` relies on backslash escapes.
-            connection.query("SET sql_mode = REPLACE(.sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
+            connection.query("SET sql_mode = REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
         return connection
 
 

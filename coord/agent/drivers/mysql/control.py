@@ -106,7 +106,7 @@ class Control(ABC):
 
     async def enforce(self, wanted: Variables) -> None:
         """Set the variables that have another value."""
-        columns = ", ".join(f".GLOBAL.{name} AS {name}" for name in wanted)
+        columns = ", ".join(f"@@GLOBAL.{name} AS {name}" for name in wanted)
         ((found,),) = await self.server.query_each(f"SELECT {columns}", timeout_s=READ_TIMEOUT_S)
         for name, value in wanted.items():
             if {"OFF": 0, "ON": 1}.get(found[name], found[name]) != value:

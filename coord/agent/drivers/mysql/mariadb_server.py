@@ -49,7 +49,7 @@ class MariadbProvisioner(Provisioner):
             await self._reset_replication(staging, socket)
 
     async def _reset_replication(self, staging: Staging, socket: str) -> None:
-        (row,) = await self._query(socket, "SELECT .gtid_slave_pos, .gtid_binlog_pos")
+        (row,) = await self._query(socket, "SELECT @@gtid_slave_pos, @@gtid_binlog_pos")
         applied, logged = row.values()
         # mariadb-backup copies no binary log, and records the position in a file.
         logged += "".join(f" {file.read_text()}" for file in staging.data.glob("*_binlog_info"))

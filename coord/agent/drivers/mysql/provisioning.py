@@ -91,7 +91,7 @@ class Provisioner(ABC):
         await self._directory.seal()
 
     async def clone(self, source: str, name: str, reason: str, *, expendable: bool) -> None:
-        columns = ", ".join(f".{one.replace('-', '_')} AS `{one}`" for one in FROM_SOURCE)
+        columns = ", ".join(f"@@{one.replace('-', '_')} AS `{one}`" for one in FROM_SOURCE)
         (row,) = await self._query(source, f"SELECT {columns}")
         inherited = {option: str(value) for option, value in row.items()}
         (row,) = await self._query(
