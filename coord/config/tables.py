@@ -15,7 +15,7 @@ from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
 from coord.core.spec import LONGEST_MS
 from coord.errors import Finding
-from coord.net.addresses import WILDCARD_REMEDY, is_wildcard
+from coord.net.addresses import WILDCARD_REMEDY, is_wildcard, split_host_port
 
 Choice = TypeVar("Choice", bound=IntEnum)
 Raw = TypeVar("Raw")
@@ -212,10 +212,10 @@ class Table:
         """A required host:port that other hosts can connect to."""
 
         def check(text: str) -> str:
-            host, colon, port = text.rpartition(":")
+            host, port = split_host_port(text, keep_brackets=True)
             if is_wildcard(host):
                 raise _InvalidValue(f"other hosts cannot connect to {host}", WILDCARD_REMEDY)
-            if not colon or not _HOST.fullmatch(host) or not port.isascii():
+            if not _HOST.fullmatch(host) or not port.isascii():
                 raise _InvalidValue(f"{_brief(text)} is not host:port", 'such as "10.0.0.1:7001"')
             if not port.isdigit() or len(port) > 5 or not 1 <= int(port) <= 65_535:
                 raise _InvalidValue(f"{_brief(port)} is not a port: use 1 to 65535")

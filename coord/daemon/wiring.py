@@ -31,6 +31,7 @@ from coord.engine.storage.identity import Identity, open_identity
 from coord.engine.transport.peers import PeerLinks
 from coord.errors import ConfigError, StorageError, Unavailable
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
+from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.server.monitoring.ack_latency import AckLatency
@@ -254,7 +255,7 @@ async def _open_ports(
             server.dispatcher.serve_http,
             clock,
             rng,
-            host=node_config.http.rpartition(":")[0],
+            host=split_host_port(node_config.http)[0],
         ),
     )
     stack.push_async_callback(http.close)

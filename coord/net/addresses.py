@@ -1,4 +1,4 @@
-"""Parses and classifies the addresses that nodes and members listen on."""
+"""Splits, validates and classifies network addresses."""
 
 import ipaddress
 import re
@@ -12,13 +12,36 @@ PORTS: Final = ("peer", "api", "http", "dns")
 WILDCARD_REMEDY: Final = 'use the address at which they reach this node, and add listen = "*"'
 
 _HOST_NAME: Final = re.compile(r"(?![\d.]+$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
+_LABEL: Final = re.compile(r"\w[\w-]*")
 _BRACKETED: Final = re.compile(r"\[([^\]]*:[^\]]*)\](?::(.*))?")
 
 
-def split_address(address: str) -> tuple[str, int]:
-    """Raises ValueError if it is not host:port."""
+def split_host_port(address: str, *, keep_brackets: bool = False) -> tuple[str, str]:
+    """The text before and after the last colon. Checks nothing: without a colon the host is empty.
+
+    `keep_brackets` leaves an IPv6 host as it was written.
+    """
     host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
+    return host if keep_brackets else host.strip("[]"), port
+
+
+def split_address(address: str) -> tuple[str, int]:
+    """For an address that has been checked. Raises ValueError if the port is not a number."""
+    host, port = split_host_port(address)
+    return host, int(port)
+
+
+def validate_address(address: str) -> tuple[str, int]:
+    """Host (without brackets) and port. Raises ValueError unless a resolver would accept them."""
+    host, port = split_host_port(address)
+    if not (port.isascii() and port.isdecimal() and 0 < int(port) < 65_536):
+        raise ValueError("the port must be 1 to 65535")
+    if ":" in host:
+        ipaddress.IPv6Address(host)
+    elif not all(_LABEL.fullmatch(label) for label in host.removesuffix(".").split(".")):
+        raise ValueError("invalid host name")
+    host.encode("idna")  # As `getaddrinfo` does. UnicodeError is a ValueError.
+    return host, int(port)
 
 
 def join_address(host: str, port: int) -> str:

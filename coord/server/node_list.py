@@ -4,7 +4,7 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.nodes import Node
-from coord.net.addresses import is_wildcard
+from coord.net.addresses import is_wildcard, split_host_port
 from coord.node.port import Coordinator
 
 REPORT_AGE_MAX_MS: Final = 5_000
@@ -30,7 +30,7 @@ def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:
 
 def _without_wildcard(api: str, node: Node) -> str:
     """A node that listens on all interfaces is also reachable at the host of its peer address."""
-    host, _, port = api.rpartition(":")
+    host, port = split_host_port(api, keep_brackets=True)
     if is_wildcard(host):
-        host = node.peer.rpartition(":")[0]
+        host, _ = split_host_port(node.peer, keep_brackets=True)
     return f"{host}:{port}" if host and not is_wildcard(host) else ""

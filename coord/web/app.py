@@ -10,6 +10,7 @@ from aiohttp import web
 from coord.errors import ConfigError
 from coord.limits.descriptors import HTTP_MAX
 from coord.limits.tcp_port import BoundedPort, open_port
+from coord.net.addresses import split_host_port
 from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web import assets
@@ -136,10 +137,10 @@ async def start_http(
 
 
 def _parse_address(address: str) -> tuple[str, int]:
-    host, _, port = address.rpartition(":")
+    host, port = split_host_port(address)
     if not host or not port.isdecimal():
         raise ConfigError(f"`http` must be an address like 127.0.0.1:7201, not {address!r}")
-    return host.strip("[]"), int(port)
+    return host, int(port)
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

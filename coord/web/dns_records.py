@@ -30,6 +30,7 @@ from dns.rdatatype import AAAA, CNAME, SOA, SRV, A, RdataType
 
 from coord.core.ids import GroupName
 from coord.core.state import Group, Session, State
+from coord.net.addresses import split_host_port
 from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.web.probes import check_standby, owners_of
@@ -172,13 +173,13 @@ def _standbys(coordinator: Coordinator, group: Group) -> Iterator[Session]:
 
 def _parse_address(address: str) -> _Address | None:
     """Return None if the member's address is empty or cannot be represented in DNS."""
-    host, _, port = address.rpartition(":")
+    host, port = split_host_port(address)
     if not host or not (port.isascii() and port.isdecimal() and len(port) < 6):
         return None
     if not 0 < int(port) < 65_536:
         return None
     try:
-        return _Address(ip_address(host.strip("[]").partition("%")[0]), int(port))
+        return _Address(ip_address(host.partition("%")[0]), int(port))
     except ValueError:
         pass
     try:

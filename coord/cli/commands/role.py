@@ -9,6 +9,7 @@ from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Command, Settings
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.rpc.endpoints import connect
+from coord.net.addresses import split_host_port
 
 # Exit codes of an OCF resource agent's `monitor` action.
 PRIMARY, STANDBY, NONE = 8, 0, 7
@@ -80,7 +81,7 @@ def format_libpq(members: Iterable[types_pb2.Member]) -> str:
     """A connection string with every member; the primary is first to save connection attempts."""
     addressable = [entry for entry in members if entry.address]
     addressable.sort(key=lambda entry: (entry.role != types_pb2.ROLE_PRIMARY, entry.id))
-    addresses = [entry.address.rpartition(":") for entry in addressable]
-    hosts = ",".join(host.strip("[]") for host, _, _ in addresses)
-    ports = ",".join(port for _, _, port in addresses)
+    addresses = [split_host_port(entry.address) for entry in addressable]
+    hosts = ",".join(host for host, _ in addresses)
+    ports = ",".join(port for _, port in addresses)
     return f"host={hosts} port={ports} target_session_attrs=read-write" if addresses else ""

@@ -22,6 +22,7 @@ from coord.client.transport.tls_files import TlsFiles
 from coord.config import Config, load
 from coord.config.schema import Client, path_for_node
 from coord.errors import ConfigError
+from coord.net.addresses import split_host_port
 
 DEFAULT_CONFIG = Path("cluster.toml")
 LOOPBACK = ("127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103")
@@ -144,8 +145,8 @@ def _lacks_ca(settings: Settings) -> bool:
 
 
 def _share_a_node(endpoints: list[str], nodes: list[str]) -> bool:
-    ports = {endpoint.rpartition(":")[2] for endpoint in endpoints}
-    nodes = [node for node in nodes if node.rpartition(":")[2] in ports]
+    ports = {split_host_port(endpoint)[1] for endpoint in endpoints}
+    nodes = [node for node in nodes if split_host_port(node)[1] in ports]
     if not nodes:
         return False
     return bool(set(endpoints) & set(nodes) or _resolve(endpoints) & _resolve(nodes))
@@ -155,7 +156,7 @@ def _resolve(addresses: Iterable[str]) -> set[tuple[object, ...]]:
     """The IP addresses and ports of those addresses that can be resolved."""
     found: set[tuple[object, ...]] = set()
     for address in addresses:
-        host, _, port = address.removeprefix("dns:///").rpartition(":")
+        host, port = split_host_port(address.removeprefix("dns:///"))
         with suppress(OSError, UnicodeError):
-            found.update(entry[4][:2] for entry in socket.getaddrinfo(host.strip("[]"), port))
+            found.update(entry[4][:2] for entry in socket.getaddrinfo(host, port))
     return found

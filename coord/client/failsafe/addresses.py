@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from coord.errors import InvalidArgument
-from coord.net.addresses import is_loopback, parse_listen
+from coord.net.addresses import is_loopback, parse_listen, split_host_port
 from coord.net.sockets import ALL_INTERFACES, bound_ip, resolve, wildcard
 
 LENGTH_MAX = 190
@@ -68,7 +68,7 @@ async def _local_ip(nodes: Iterable[str]) -> str:
     """This host's address on the route to the nodes. Loopback only if no node is elsewhere."""
     found = ""
     for node in nodes:
-        host = node.removeprefix("dns:///").rpartition(":")[0].strip("[]")
+        host, _ = split_host_port(node.removeprefix("dns:///"))
         with suppress(OSError):
             for ip in await resolve(host):
                 family = socket.AF_INET6 if ":" in ip else socket.AF_INET

@@ -27,6 +27,7 @@ from coord.errors import (
     correct_legacy_error,
 )
 from coord.grpc_events import prompt_events
+from coord.net.addresses import split_host_port
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
@@ -152,7 +153,7 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
                 f"tls=coord.Tls(ca=...), or --ca to coordctl, or set ca in agent.toml"
             )
         endpoint = rest.removesuffix("/")
-    host, _, port = endpoint.rpartition(":")
+    host, port = split_host_port(endpoint, keep_brackets=True)
     if not host or "@" in host or not port.isdecimal() or int(port) > 65535:
         raise InvalidArgument(f"endpoint '{text}' is not of the form host:port")
     return endpoint

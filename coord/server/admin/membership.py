@@ -31,14 +31,13 @@ from coord.errors import (
     rejected_at,
     settles_request,
 )
-from coord.net.addresses import WILDCARD_REMEDY, is_wildcard
+from coord.net.addresses import WILDCARD_REMEDY, is_wildcard, split_host_port, validate_address
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
-from coord.wire.addresses import split_address
 from coord.wire.api import check_name, check_text
 
 log = logging.getLogger("coord.server.membership")
@@ -251,14 +250,15 @@ def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Nod
     for field, address in fields.items():
         check_text(field, address)
         # Only what the request gives: an earlier release may have stored a wildcard.
-        if is_wildcard(host := getattr(request, field).rpartition(":")[0]):
+        host, _ = split_host_port(getattr(request, field), keep_brackets=True)
+        if is_wildcard(host):
             raise InvalidArgument(
                 f"{field}: other hosts cannot connect to {host}; {WILDCARD_REMEDY} to its [[node]] "
                 "section",
                 field=field,
             )
         try:
-            split_address(address)
+            validate_address(address)
         except ValueError:
             raise InvalidArgument(
                 f"{field} must be host:port, not '{address[:100]}'", field=field

@@ -20,8 +20,8 @@ from coord.core.events import Event, GroupChanged
 from coord.core.ids import GroupName, Handle
 from coord.core.planning.ranking import Probe
 from coord.core.state import Session
+from coord.net.addresses import validate_address
 from coord.node.port import Coordinator
-from coord.wire.addresses import split_address
 
 log = logging.getLogger("coord.server.prober")
 
@@ -124,7 +124,7 @@ async def probe_address(address: str, spec: str, timeout_ms: int) -> tuple[bool,
     """Returns (healthy, description). `spec` is a `GroupSpec.probe` value. Never raises."""
     kind, _, path = spec.partition(":")
     try:
-        host, port = split_address(address)
+        host, port = validate_address(address)
     except ValueError:
         return False, f"{kind}: the address '{address[:60]}' is not HOST:PORT"
     probes: dict[str, ProbeFunction] = {

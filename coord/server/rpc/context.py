@@ -7,6 +7,7 @@ from urllib.parse import unquote
 import grpc
 
 from coord.limits.scheduler import WAIT_MAX_S
+from coord.net.addresses import split_host_port
 
 # In quotes: this class takes parameters in its type stubs only.
 Context: TypeAlias = "grpc.aio.ServicerContext[Any, Any]"
@@ -37,4 +38,5 @@ def queue_timeout_s(context: Context) -> float:
 def peer_host(context: Context) -> str:
     """The client's IP address, without the port."""
     address = unquote(context.peer())
-    return address.removeprefix("ipv4:").removeprefix("ipv6:").rpartition(":")[0] or address
+    host_port = address.removeprefix("ipv4:").removeprefix("ipv6:")
+    return split_host_port(host_port, keep_brackets=True)[0] or address

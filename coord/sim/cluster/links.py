@@ -13,6 +13,7 @@ from coord.api.v1 import failsafe_pb2
 from coord.client.failsafe.links import Answer, Endpoint
 from coord.client.failsafe.tracker import Listener, Peer
 from coord.errors import Unavailable
+from coord.net.addresses import split_host_port
 from coord.sim.env.clock import MS, World
 from coord.sim.env.kernel import current
 from coord.sim.env.network import Network
@@ -79,7 +80,7 @@ class SimLinks:
         if not loop.alive:
             return
         refusal: asyncio.Future[str] = loop.create_future()
-        host = peer.listener.address.rpartition(":")[0]
+        host, _ = split_host_port(peer.listener.address)
 
         def resolve(text: str) -> None:
             if not refusal.done():
