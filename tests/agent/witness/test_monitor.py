@@ -192,11 +192,11 @@ async def test_processes_are_inspected_without_pidfd_open(monkeypatch):
 
 
 async def test_a_process_hidden_in_proc_is_not_dead(tmp_path, sleepers, monkeypatch):
-    def hidden(path, mode):
+    def hidden(path, mode, **options):
         raise FileNotFoundError(path)
 
     await stored(tmp_path, sleepers.start())
-    monkeypatch.setattr("coord.system.open", hidden, raising=False)
+    monkeypatch.setattr("coord.system.process.open", hidden, raising=False)
     assert reported(tmp_path) == []
 
 

@@ -18,7 +18,7 @@ INSTALL_PREVIOUS = f"""
 sudo previous/deploy/setup-debian --node n1 --config cluster.toml --wheels previous/wheels
 sudo systemctl start {UNIT}
 """
-SAMPLE = "coord/system.py"
+SAMPLE = "coord/__init__.py"
 """A file that differs between the releases."""
 
 

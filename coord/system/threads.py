@@ -1,0 +1,47 @@
+"""Starts threads ahead of their use."""
+
+import os
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from coord.errors import Fatal
+
+THREAD_START_TIMEOUT_S = 10
+"""How long to wait for threads to start. It takes milliseconds, even on a busy machine."""
+
+
+def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
+    """Returns a pool whose threads are all running, because starting them on demand could fail
+    later. Raises Fatal if they cannot be started now.
+
+    Python waits forever for a thread that the kernel created but that has no memory to run. If the
+    main thread hangs like that, the process exits with a message on standard error.
+    """
+    pool, release = ThreadPoolExecutor(count, name), threading.Event()
+    guarded = threading.current_thread() is threading.main_thread() and hasattr(signal, "SIGALRM")
+    if guarded:
+        before = signal.signal(signal.SIGALRM, _exit_without_thread)
+        signal.alarm(THREAD_START_TIMEOUT_S)
+    try:
+        for _ in range(count):
+            pool.submit(release.wait)
+    except (RuntimeError, MemoryError) as error:
+        raise Fatal(f"{NO_THREAD} ({error})") from error
+    finally:
+        release.set()
+        if guarded:
+            signal.alarm(0)
+            signal.signal(signal.SIGALRM, before)
+    return pool
+
+
+NO_THREAD = (
+    "this process can start no more threads: is there memory left, and what do ulimit -u, "
+    "TasksMax or pids.max allow?"
+)
+
+
+def _exit_without_thread(*_: object) -> None:
+    os.write(2, f"{NO_THREAD}\n".encode())
+    os._exit(1)
