@@ -1,6 +1,11 @@
-"""Applies the `needs` marker. See tests/requirements.py."""
+"""Applies the `needs` marker. See tests/support/requirements.py."""
 
-from tests.requirements import require
+import pytest
+
+# It must precede the first import of a helper.
+pytest.register_assert_rewrite("tests.support")
+
+from tests.support.requirements import require  # noqa: E402
 
 
 def pytest_runtest_setup(item):

@@ -23,8 +23,8 @@ from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
 from coord.wire.fields import is_repeated
-from tests.engine.transport.nodes import N1, N2, Node, address_table
-from tests.server.one_node import OneNode, RandomSource
+from tests.support.engine.linked_nodes import N1, N2, Node, address_table
+from tests.support.server.one_node import OneNode, RandomSource
 
 SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "50"))

@@ -10,7 +10,7 @@ from coord import host_clock
 from coord.client.ownership import Ownership
 from coord.errors import InvalidArgument
 from coord.host_clock import HostClock, PauseMeter, member_clock
-from tests.client.trackers import primary
+from tests.support.client.trackers import primary
 
 MS = 1_000_000
 PHASES_MS = range(0, 1000, 70)

@@ -7,9 +7,10 @@ import select
 import socket
 import subprocess
 import sys
-from contextlib import suppress
 
 import pytest
+
+from tests.support.processes import fill
 
 LINES = 5000
 NODE = f"""
@@ -25,15 +26,6 @@ os.write(2, b"a line from C\\n")
 print("done", flush=True)
 sys.stdin.read()
 """
-
-
-def fill(descriptor):
-    """Until the next write blocks."""
-    os.set_blocking(descriptor, False)
-    with suppress(BlockingIOError):
-        while True:
-            os.write(descriptor, b" ")
-    os.set_blocking(descriptor, True)
 
 
 def sockets():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests import requirements
+from tests.support import requirements
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from tests.agent.process.test_guardian import SLOW_TO_STOP
-from tests.agent.test_parent import children
+from tests.support.agent.guardian import SLOW_TO_STOP
+from tests.support.processes import children
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 

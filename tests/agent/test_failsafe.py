@@ -14,7 +14,8 @@ from coord.client.failsafe.links import GrpcLinks
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
 from coord.system import SystemRandomSource
-from tests.agent.conftest import AgentGroup, eventually
+from tests.support.agent.group import AgentGroup
+from tools.polling import eventually
 
 LEASE_MS = 3000
 SETTINGS = """

@@ -16,8 +16,9 @@ from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.failsafe import incarnation
 from coord.daemon.local import LocalCluster, spawn
-from tests.agent.conftest import TIMEOUT_S, AgentGroup, eventually
-from tests.cluster.test_failsafe import SERVICE, group, read_group, until_ready
+from tests.support.agent.group import TIMEOUT_S, AgentGroup
+from tests.support.cluster.failsafe import SERVICE, group, read_group, until_ready
+from tools.polling import eventually
 
 NAME = f"stops{os.getpid()}"
 """Local clusters share an id, so equal members of concurrent tests compete for an incarnation."""

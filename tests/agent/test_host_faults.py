@@ -10,8 +10,8 @@ from contextlib import suppress
 
 import pytest
 
-from tests.agent.conftest import WRITER
-from tests.test_logqueue import fill
+from tests.support.agent.group import WRITER
+from tests.support.processes import fill
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 IGNORES_TERM = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)" + WRITER

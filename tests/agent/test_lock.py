@@ -10,8 +10,8 @@ from subprocess import PIPE
 import pytest
 
 import coord
-from tests.agent.conftest import LONG, SHORT, TIMEOUT_S
-from tests.agent.process.test_guardian import SLOW_TO_STOP
+from tests.support.agent.group import LONG, SHORT, TIMEOUT_S
+from tests.support.agent.guardian import SLOW_TO_STOP
 
 COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
 STUBBORN = "trap '' TERM; setsid sleep 1000 & echo $$ $! $PPID; wait"

@@ -7,7 +7,7 @@ from coord.agent.member import ManagedMember
 from coord.agent.registry import create_driver
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
-from tests.agent.process.test_guardian import guarded
+from tests.support.agent.guardian import guarded
 
 
 async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path, cluster, until):

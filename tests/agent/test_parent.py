@@ -4,34 +4,17 @@ Two programs never run at once, and the same program keeps running if an agent c
 """
 
 import os
-import signal
 import socket
 import subprocess
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from coord.agent.parent import AgentProcess, Parent
-from tests.agent.conftest import eventually
+from tests.support.processes import kill, kill_with_spare
+from tools.polling import eventually
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
-
-
-def kill(*pids: int) -> None:
-    for pid in pids:
-        os.kill(pid, signal.SIGKILL)
-
-
-def kill_with_spare(parent: int, agent: int) -> None:
-    """Kills an agent and its spare before the parent can react."""
-    os.kill(parent, signal.SIGSTOP)
-    kill(agent, *children(agent))
-    os.kill(parent, signal.SIGCONT)
-
-
-def children(pid: int) -> list[int]:
-    return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 async def replaced(running: Any, before: dict[str, Any]) -> dict[str, Any]:

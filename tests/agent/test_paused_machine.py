@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 from coord.daemon.local import spawn
-from tests.agent.conftest import WRITER
+from tests.support.agent.group import WRITER
 
 pytestmark = pytest.mark.needs("namespaces")
 

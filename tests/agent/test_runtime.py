@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from coord.agent.cli import agent
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from tests.agent.conftest import eventually
+from tools.polling import eventually
 
 MEMBER = """
 [[member]]

@@ -11,6 +11,7 @@ from coord.api.v1 import admin_pb2
 from coord.core.ids import GroupName
 from coord.core.state import Group, Settings, State
 from coord.wire.states import encode_state
+from tests.support.cli.restore import write_new_config
 
 FILE = Path("one.backup")
 
@@ -80,28 +81,6 @@ def test_state_corrupted_in_transit_is_not_saved(coordctl, node) -> None:
 def test_missing_directory_is_not_created(coordctl) -> None:
     assert coordctl("backup", "save", "nowhere/one.backup").exit_code == 2
     assert not Path("nowhere").exists()
-
-
-NODES = """
-[cluster]
-name = "shop"
-id = "{id}"
-[security]
-insecure = true
-"""
-NODE = """
-[[node]]
-name = "{0}"
-peer = "127.0.0.1:{1}1"
-api = "127.0.0.1:{1}2"
-http = "127.0.0.1:{1}3"
-"""
-
-
-def write_new_config(id_: str = "shop-2") -> str:
-    nodes = "".join(NODE.format(f"n{number}", number) for number in (1, 2, 3))
-    Path("new.toml").write_text(NODES.format(id=id_) + nodes)
-    return "new.toml"
 
 
 def test_restore_writes_the_same_snapshot_for_every_node(coordctl) -> None:

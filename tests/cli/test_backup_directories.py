@@ -18,8 +18,8 @@ from coord.engine.stored_log import COMMAND
 from coord.system import SystemDisk, SystemRandomSource
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
-from tests.cli.test_backup import write_new_config
-from tests.requirements import unavailable
+from tests.support.cli.restore import write_new_config
+from tests.support.requirements import unavailable
 
 DATA = Path("data/n1")
 JOURNAL = DATA / "journal-0000000001"

@@ -5,7 +5,7 @@ from contextlib import aclosing
 import grpc
 
 from coord.cli.rpc import channels
-from tests.slow_proxy import slow_proxy
+from tests.support.slow_proxy import slow_proxy
 
 
 async def test_a_node_whose_handshake_is_slow_is_reachable():

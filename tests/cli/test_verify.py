@@ -8,7 +8,7 @@ import pytest
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.rpc.client import ClusterClient
 from coord.errors import Unavailable
-from tests.cli.conftest import FakeNode
+from tests.support.cli.fake_node import FakeNode
 
 
 def status(index, term=1, **nodes):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 import coord
 from coord.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from coord.system import SystemClock
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 
 class Recorder:

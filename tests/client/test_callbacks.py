@@ -10,7 +10,7 @@ import coord
 from coord.client.callbacks import overdue
 from coord.client.records import HEALTH
 from coord.errors import InvalidArgument, Unavailable
-from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
 
 
 class UnusualError(BaseException):

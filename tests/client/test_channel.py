@@ -15,8 +15,8 @@ import coord
 from coord.client.transport.channel import dial, endpoints_or_default, error_of, metadata_for
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
-from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
-from tests.slow_proxy import slow_proxy
+from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.slow_proxy import slow_proxy
 
 
 def test_endpoints_come_from_the_environment_where_none_are_given(

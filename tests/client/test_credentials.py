@@ -16,9 +16,9 @@ from coord.config import certs
 from coord.config.access import Access, Role, token_digest
 from coord.errors import InvalidArgument, Unauthenticated, Unavailable
 from coord.server.rpc.auth import Authorizer
-from tests.agent.conftest import eventually
-from tests.server.conftest import _serving as serving
-from tests.server.one_node import OneNode
+from tests.support.server.one_node import OneNode
+from tests.support.server.serving import serving
+from tools.polling import eventually
 
 
 def issue_all(folder, host="127.0.0.1"):

@@ -7,7 +7,7 @@ import pytest
 from coord.api.v1 import types_pb2
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.endpoints import Endpoints
-from tests.client.test_endpoints import FixedRandom
+from tests.support.randomness import FixedRandom
 
 
 def header(*addresses, epoch=0, cluster="c", node=""):

@@ -10,7 +10,7 @@ import coord
 from coord.client.transport.channel import error_of
 from coord.core.keys import slot_for
 from coord.errors import NotFound, Unavailable
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 
 def member(cluster: FakeCluster, name: str) -> coord.Member:

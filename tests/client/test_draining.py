@@ -17,8 +17,8 @@ from starlette.concurrency import run_in_threadpool
 import coord
 import coord.testing
 from coord.errors import InvalidArgument
-from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
-from tests.client.programs import wait_for
+from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.client.programs import wait_for
 
 
 class Job:

@@ -10,19 +10,7 @@ from coord.client.transport.endpoints import (
     Endpoints,
 )
 from coord.system import SystemRandomSource
-
-
-class FixedRandom:
-    """Always returns the same fraction."""
-
-    def __init__(self, fraction: float = 0.0) -> None:
-        self.value = fraction
-
-    def fraction(self) -> float:
-        return self.value
-
-    def token(self, size: int) -> bytes:
-        return bytes(size)
+from tests.support.randomness import FixedRandom
 
 
 def test_a_node_that_works_is_kept() -> None:

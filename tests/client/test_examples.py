@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from coord.client import aio, discovery, sync
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 
 @pytest.mark.parametrize("module", [aio, discovery, sync], ids=lambda module: module.__name__)

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.client.failsafe.tracker import AskPromise
-from tests.client.test_failsafe_tracker import TERM, B, C, Member
+from tests.support.client.failsafe import TERM, B, C, Member
 
 
 @pytest.fixture

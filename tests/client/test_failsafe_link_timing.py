@@ -9,8 +9,8 @@ import pytest
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.session import LeaseTracker, SendHeartbeat
-from tests.client.test_failsafe_tracker import OWN, TERM, VIEW, B
-from tests.client.trackers import S1
+from tests.support.client.failsafe import OWN, TERM, VIEW, B
+from tests.support.client.trackers import S1
 
 
 def run(lease_ms, round_trip_ms, margin_ms):

@@ -20,8 +20,8 @@ from coord.client.session import LeaseTracker
 from coord.client.transport.stream import StreamFactory
 from coord.errors import InvalidArgument
 from coord.system import SystemClock, SystemRandomSource
-from tests.agent.conftest import eventually
-from tests.client.test_failsafe_tracker import TERM, VIEW, B
+from tests.support.client.failsafe import TERM, VIEW, B
+from tools.polling import eventually
 
 NODES = ["127.0.0.1:7101"]
 BAD = ["10.0.0.1:0", "10.0.0.1:65536", "host:", ":7301", "http://host", "a b", "a." * 100, 7301]

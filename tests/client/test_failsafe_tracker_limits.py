@@ -11,8 +11,8 @@ from coord.client.failsafe.tracker import (
     SendFailsafeReport,
 )
 from coord.client.session import WarnAtRisk
-from tests.client.test_failsafe_tracker import AFTER_EXPIRY, OWN, TERM, VIEW, B, C, Member
-from tests.client.trackers import S1, S2
+from tests.support.client.failsafe import AFTER_EXPIRY, OWN, TERM, VIEW, B, C, Member
+from tests.support.client.trackers import S1, S2
 
 PRIMARY = LeaseFacts(S1, TERM, False, 2970, 3000, 1000, 10_000)
 STANDBY = PRIMARY._replace(term=None)

@@ -4,7 +4,7 @@ import json
 
 from coord.client.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import Demote, LeaseTracker, Promote, SendHeartbeat, SendReleased
-from tests.client.trackers import S1, only, open_session, sequence
+from tests.support.client.trackers import S1, only, open_session, sequence
 
 
 def primary(published: list[SessionHandoff | None], term: int = 7) -> HandoffTracker:

@@ -8,8 +8,8 @@ import pytest
 from coord.client.failsafe.handoff import FailsafeHandoff
 from coord.client.handoff import SEQUENCES_PER_ERA, HandoffTracker, SessionHandoff
 from coord.client.session import Promote, SendHeartbeat
-from tests.client.test_failsafe_tracker import VIEW
-from tests.client.trackers import S1, S2, open_session
+from tests.support.client.failsafe import VIEW
+from tests.support.client.trackers import S1, S2, open_session
 
 SAVED = SessionHandoff(
     session=S1.hex(),

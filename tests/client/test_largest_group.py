@@ -6,7 +6,7 @@ import coord
 from coord.api.v1 import member_pb2
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendHeartbeat, SendReleased
 from coord.core.spec import SLOTS_MAX
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 MESSAGE_MAX = 256 << 10
 OWNED = {slot: (1 << 60) + slot for slot in range(SLOTS_MAX)}  # Terms after a restore.

@@ -19,9 +19,9 @@ from coord.core.nodes import Node, Roster
 from coord.errors import Unavailable
 from coord.server import watch
 from coord.server.node_list import build_node_list
-from tests.agent.conftest import eventually
-from tests.server.conftest import _serving as serving
-from tests.server.one_node import OneNode
+from tests.support.server.one_node import OneNode
+from tests.support.server.serving import serving
+from tools.polling import eventually
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.client.programs import Programs
+from tests.support.client.programs import Programs
 
 
 @pytest.fixture

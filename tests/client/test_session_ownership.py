@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.client.ownership import Ownership
-from tests.client.trackers import primary
+from tests.support.client.trackers import primary
 
 
 def ownership_at(now, tracker=None):

@@ -18,7 +18,7 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
-from tests.client.trackers import S1, S2, only, open_session, primary, sequence, standby
+from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 LISTENER = Listener("own", "own:1", b"own")
 EVENTS = {

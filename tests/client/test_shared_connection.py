@@ -8,7 +8,7 @@ import pytest
 import coord
 from coord.errors import CoordError, InvalidArgument, NotFound
 from coord.system import SystemRandomSource
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 NAMES = [f"m{number}" for number in range(20)]
 

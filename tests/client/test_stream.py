@@ -16,7 +16,7 @@ from coord.client.transport.hedging import (
     Unanswered,
 )
 from coord.client.transport.stream import SPARE_IDLE_MS, HedgedStreams
-from tests.client.test_endpoints import FixedRandom
+from tests.support.randomness import FixedRandom
 
 Response = member_pb2.SessionResponse
 WAITING = Response(waiting=member_pb2.Waiting())

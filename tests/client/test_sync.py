@@ -11,7 +11,7 @@ import coord
 from coord.client import sync
 from coord.client.runtime.loop_thread import shared_loop
 from coord.errors import AlreadyExists, Unavailable
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 
 def member(cluster: FakeCluster, name: str = "a", **options) -> coord.sync.Member:

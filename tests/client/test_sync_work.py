@@ -12,8 +12,8 @@ import pytest
 
 import coord
 from coord.errors import InvalidArgument, Unavailable
-from tests.client.fake_cluster import TIMEOUT_S
-from tests.client.programs import Programs, wait_for
+from tests.support.client.fake_cluster import TIMEOUT_S
+from tests.support.client.programs import Programs, wait_for
 
 
 @pytest.fixture

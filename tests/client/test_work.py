@@ -7,7 +7,7 @@ import pytest
 
 import coord
 from coord.errors import InvalidArgument
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 
 class Job:

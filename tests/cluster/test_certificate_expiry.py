@@ -9,8 +9,8 @@ import aiohttp
 
 import coord
 from coord.daemon.local import LocalCluster
-from tests.cluster.test_security import coordctl
-from tests.pki import authority, leaf
+from tests.support.cluster.coordctl import run_coordctl
+from tests.support.pki import authority, leaf
 
 SECURITY = 'ca = "ca.pem"\ncert = "n1.pem"\nkey = "n1.pem"'
 
@@ -39,9 +39,9 @@ async def test_expiry_and_unusable_files_show_in_status_and_metrics(tmp_path):
         [warning] = [warning for warning in status.warnings if "certificate" in warning]
         assert warning.startswith(f"an intermediate certificate of node n1 expires on {end:%F}")
         options = ("--cert", str(own), "--key", str(own))
-        _, text = await coordctl(cluster, "status", *options)
+        _, text = await run_coordctl(cluster, "status", *options)
         assert f"an intermediate of n1, on {end:%F}" in text
-        _, text = await coordctl(cluster, "status", "-ojson", *options)
+        _, text = await run_coordctl(cluster, "status", "-ojson", *options)
         assert json.loads(text)["nodes"][0]["certificates_expire"]["chain"] == f"{end:%FT%T}Z"
 
         own.write_bytes(node.pem + middle.pem + middle.key)

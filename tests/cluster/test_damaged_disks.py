@@ -9,9 +9,10 @@ import pytest
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, Place
-from tests.agent.conftest import eventually
-from tests.releases.recordings import RELEASES
-from tests.releases.test_upgrade import coordctl, restart_node, run_from
+from tests.support.cluster.coordctl import coordctl
+from tests.support.releases.installations import restart_node, run_from
+from tests.support.releases.recordings import RELEASES
+from tools.polling import eventually
 
 
 def data(cluster, name):

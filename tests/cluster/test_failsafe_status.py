@@ -8,7 +8,8 @@ import pytest
 
 import coord
 from coord.daemon.local import LocalCluster, spawn
-from tests.cluster.test_outages import coordctl, firing_alerts, get, until_page_has
+from tests.support.cluster.coordctl import invoke_coordctl
+from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
 
 MEMBER = "import coord.sync, time\nwith coord.sync.Member('g', 'a'): time.sleep(600)"
 READY = 'coord_failsafe_ready{group="g"} 1'
@@ -20,7 +21,7 @@ async def test_the_recommended_commands_end_a_wait_and_an_exposure(tmp_path):
     async with LocalCluster(tmp_path, nodes=1, settings=settings) as cluster:
         [node] = cluster.running
         assert "coord_failsafe_ready{" not in (await get(node, "/metrics"))[1]
-        assert (await coordctl(cluster, "group set g --failsafe 1h")).exit_code == 0
+        assert (await invoke_coordctl(cluster, "group set g --failsafe 1h")).exit_code == 0
         log = tmp_path / "a.log"
         first = await spawn(sys.executable, "-c", MEMBER, log=log, endpoints=cluster.endpoints)
         try:
@@ -35,18 +36,18 @@ async def test_the_recommended_commands_end_a_wait_and_an_exposure(tmp_path):
 
         async with coord.Member("g", "b", endpoints=cluster.endpoints):
             await until_page_has(node, "/v1/groups/g", "coordctl failover g --to b --now")
-            refused = await coordctl(cluster, "failover g --to b --now")
+            refused = await invoke_coordctl(cluster, "failover g --to b --now")
             assert refused.exit_code != 0
             assert "an earlier primary that is still running" in refused.output
-            assert (await coordctl(cluster, "failover g --to b --now --yes")).exit_code == 0
+            assert (await invoke_coordctl(cluster, "failover g --to b --now --yes")).exit_code == 0
             await until_page_has(node, "/v1/groups/g", "coordctl member remove g a")
             assert "CoordFailsafeNotReady" in await firing_alerts(cluster)
-            assert (await coordctl(cluster, "member remove g a")).exit_code == 0
+            assert (await invoke_coordctl(cluster, "member remove g a")).exit_code == 0
             await until_page_has(node, "/metrics", READY)
-            shown = json.loads((await coordctl(cluster, "group show g -o json")).stdout)
+            shown = json.loads((await invoke_coordctl(cluster, "group show g -o json")).stdout)
             assert [one["member"] for one in shown["group"]["failsafe"]["successors"]] == ["b"]
 
-            assert (await coordctl(cluster, "group set g --failsafe off")).exit_code == 0
+            assert (await invoke_coordctl(cluster, "group set g --failsafe off")).exit_code == 0
             async with asyncio.timeout(60):
-                while "Failsafe" in (await coordctl(cluster, "group show g")).stdout:  # noqa: ASYNC110
+                while "Failsafe" in (await invoke_coordctl(cluster, "group show g")).stdout:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.nginx import ROOT, find_nginx, nginx
-from tests.cluster.routes import ROUTES, Route, open_route
+from tests.support.cluster.nginx import ROOT, find_nginx, nginx
+from tests.support.cluster.routes import ROUTES, Route, open_route
 from tools.harness.secure_cluster import SecureCluster
 
 GRPCURL = shutil.which(ROOT / ".venv/grpcurl/bin/grpcurl") or shutil.which("grpcurl")

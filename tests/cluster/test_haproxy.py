@@ -12,7 +12,7 @@ from aiohttp import web
 import coord
 from coord.config.certs import create_authority, issue
 from coord.daemon.local import LOOPBACK, spawn
-from tests.requirements import find_program
+from tests.support.requirements import find_program
 from tools.harness.secure_cluster import SecureCluster
 
 SHIPPED = Path(__file__).parents[2] / "deploy/haproxy/haproxy-tls.cfg"

@@ -25,9 +25,9 @@ from click.testing import CliRunner
 
 from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
-from tests.fencing.conftest import server as postgres  # noqa: F401
-from tests.fencing.test_redis import client as redis_client  # noqa: F401
-from tests.requirements import unavailable
+from tests.support.fencing.postgres import postgres_server
+from tests.support.fencing.redis import redis_server
+from tests.support.requirements import unavailable
 
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
@@ -253,7 +253,19 @@ def check_nodes(testbed, lines):
         run(re.sub(r"10\.[\d.]+:\d+", lambda _: f"127.0.0.1:{next(ports)}", line))
 
 
-def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noqa: F811
+@pytest.fixture
+def postgres():
+    with postgres_server() as connection_string:
+        yield connection_string
+
+
+@pytest.fixture
+def redis_client(tmp_path_factory):
+    with redis_server(tmp_path_factory.mktemp("redis")) as client:
+        yield client
+
+
+def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):
     for number, zone in enumerate("abc", 1):
         testbed.join("payments", f"gateway-{number}", zone)
     testbed.reset()

@@ -12,10 +12,11 @@ import coord
 from coord.client.transport import survey
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import Conflict, Unavailable
-from tests.agent.conftest import AgentGroup, eventually
-from tests.cluster.test_restore import SETTINGS
-from tests.releases.recordings import RELEASES
-from tests.releases.test_upgrade import restart_node, run_from
+from tests.support.agent.group import AgentGroup
+from tests.support.cluster.restore import SETTINGS
+from tests.support.releases.installations import restart_node, run_from
+from tests.support.releases.recordings import RELEASES
+from tools.polling import eventually
 
 PATIENT = "import coord.client.transport.survey as survey; survey.STRAGGLERS_S = 60; "
 """On a loaded machine, the second cluster may answer much later than the first."""

@@ -13,7 +13,7 @@ import pytest
 from coord.config import certs
 from coord.daemon.local import spawn
 from coord.net.sockets import wildcard
-from tests.requirements import find_program
+from tests.support.requirements import find_program
 
 pytestmark = pytest.mark.needs("namespaces")
 

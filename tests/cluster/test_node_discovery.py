@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, aclosing
 
 import coord
 from coord.daemon.local import spawn
-from tests.agent.conftest import eventually
-from tests.cluster.test_changing_nodes import ResizableCluster
+from tests.support.cluster.resizable import ResizableCluster
+from tools.polling import eventually
 
 GROUPS = ("own", "shared", "agent")
 

@@ -1,76 +1,20 @@
 """What coordctl, the HTTP port and the shipped alerts say while a real cluster starts and fails."""
 
-import asyncio
 import json
 import re
-import subprocess
-from pathlib import Path
 
-import aiohttp
 import pytest
-from click.testing import CliRunner
 
 import coord
-from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
-from tests.requirements import find_program
+from tests.support.cluster.coordctl import invoke_coordctl
+from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
 
-ALERTS = Path(__file__).parents[2] / "deploy/prometheus/alerts.yml"
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
-TIMEOUT_S = 60
 STALE_READS = (
     *("status", "group list", "group show orders", "member list", "node list"),
     *("history", "audit", "audit --verify", "drill report", "agenda list"),
 )
-
-
-async def coordctl(cluster, command):
-    arguments = ["-e", ",".join(cluster.endpoints), *command.split()]
-    return await asyncio.to_thread(CliRunner().invoke, cli, arguments)
-
-
-async def get(node, path):
-    async with aiohttp.ClientSession() as client, client.get(f"http://{node.http}{path}") as reply:
-        return reply.status, await reply.text()
-
-
-async def until_page_has(node, path, text):
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            try:
-                if text in (await get(node, path))[1]:
-                    return
-            except aiohttp.ClientError:
-                pass  # The node is still starting.
-            await asyncio.sleep(0.1)
-
-
-async def firing_alerts(cluster):
-    """The alerts that fire if the nodes' metrics stay as they are for 20 minutes."""
-    series = []
-    for node in cluster.running:
-        for name, labels, value in re.findall(
-            r"^(coord_\w+)(?:\{(.*)\})? (\S+)$", (await get(node, "/metrics"))[1], re.M
-        ):
-            selector = f'{name}{{job="coord",instance="{node.name}",{labels}}}'
-            value = "1e9" if value == "+Inf" else f"{float(value):f}"
-            series.append({"series": selector, "values": f"{value}x20"})
-    query = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "20m"}
-    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
-    file = cluster.folder / "alerts_test.yml"
-    file.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}))
-    # The test expects no alert, so promtool lists those that fire.
-    command = [find_program("promtool"), "test", "rules", file]
-    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
-    names = set(re.findall(r'alertname="(\w+)"', done.stdout + done.stderr))
-    assert names or done.returncode == 0, done.stdout + done.stderr
-    # These describe the machine that runs the test.
-    return names - {
-        "CoordSlowDisk",
-        "CoordDiskNearlyFull",
-        "CoordNodeStalls",
-        "CoordLeaseNearlyLost",
-    }
 
 
 @pytest.mark.needs("promtool")
@@ -85,11 +29,11 @@ async def test_a_new_cluster_says_which_nodes_it_waits_for(tmp_path):
             await until_page_has(node, "/v1/status", f"node {other} is waiting for n3")
             await until_page_has(node, "/readyz", "waiting for n3")
         assert "missing=n3" in (tmp_path / "n1.log").read_text()
-        status = (await coordctl(cluster, "status")).stdout
+        status = (await invoke_coordctl(cluster, "status")).stdout
         assert "2 of 3 nodes up, waiting for n3" in status
         assert re.findall(r"^n\d +(\w+)", status, re.M) == ["waiting", "waiting", "unreachable"]
         assert "group create" not in status
-        missing = await coordctl(cluster, "group show payments --timeout 1s")
+        missing = await invoke_coordctl(cluster, "group show payments --timeout 1s")
         assert missing.exit_code == 4
         assert "CoordWaitingAtFirstStart" in await firing_alerts(cluster)
 
@@ -115,17 +59,17 @@ async def test_without_a_majority_nothing_is_shown_as_current(tmp_path):
         condition = 'coord_group_condition{condition="%s",group="orders"} 1'
         await until_page_has(leader, "/metrics", condition % "warning")
         await cluster.kill(first)
-        assert "no standby is" in (await coordctl(cluster, "group list")).stdout
+        assert "no standby is" in (await invoke_coordctl(cluster, "group list")).stdout
 
         await cluster.kill(second)
         await until_page_has(leader, "/readyz", "no contact with a majority")
         for command in STALE_READS:
-            result = await coordctl(cluster, command)
+            result = await invoke_coordctl(cluster, command)
             assert result.exit_code == 0, command
             assert re.match(r"!! node n\d has had no contact .* for [\d.]+ s", result.stdout)
             assert not re.search(r"\bok\b|is primary|with a primary|live|healthy", result.stdout)
         for command in ("explain orders", "role orders", "member list orders"):
-            result = await coordctl(cluster, f"{command} --timeout 500ms")
+            result = await invoke_coordctl(cluster, f"{command} --timeout 500ms")
             assert result.exit_code == 4, command
             assert f"coordctl -e {','.join(cluster.endpoints)} status" in result.stderr
         for path in ("status", "groups", "groups/orders", "members/orders", "history", "drills"):

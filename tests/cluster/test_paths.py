@@ -12,7 +12,7 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.transport.channel import dial
 from coord.daemon.local import LOOPBACK, LocalCluster
 from coord.system import SystemRandomSource
-from tests.client.fake_cluster import FakeCluster
+from tests.support.client.fake_cluster import FakeCluster
 
 SETTINGS = '[[group]]\nname = "g"\nlease = "4s"\n'
 

@@ -11,8 +11,8 @@ import pytest
 
 import coord
 from coord.daemon.local import LOOPBACK, spawn
-from tests.requirements import find_program
-from tests.web.test_deploy import DEPLOY, GRAFANA, find_queries
+from tests.support.requirements import find_program
+from tests.support.web.grafana import DEPLOY, GRAFANA, find_queries
 from tools.harness.secure_cluster import SecureCluster
 
 GROUPS = """

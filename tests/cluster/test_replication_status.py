@@ -11,7 +11,7 @@ import dns.message
 
 from coord import Member, Replication, ReplicationState, SyncMode
 from coord.daemon.local import LocalCluster, _reserve_ports
-from tests.agent.conftest import eventually
+from tools.polling import eventually
 
 STREAMING = Replication(
     state=ReplicationState.STREAMING, sync=SyncMode.SYNC, timeline=3, lag=4096, lag_ms=1500

@@ -14,14 +14,8 @@ from coord.core.ids import TERM_COUNTER_BITS
 from coord.core.state import State
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
+from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 
-SETTINGS = """
-[timing]
-lease_default = "1s"
-lease_max = "2s"
-[[group]]
-name = "payments"
-"""
 TIMEOUT_S = 60
 LEASE_MAX_S = 2
 
@@ -42,13 +36,6 @@ async def coordctl(folder: Path, *arguments: str) -> str:
 
 def logs(folder: Path) -> str:
     return "".join(log.read_text() for log in folder.glob("n?.log"))
-
-
-def reconfigure_as_new_cluster(cluster: LocalCluster, epoch: int) -> None:
-    """Changes the cluster ID and the data directory in the configuration."""
-    text = cluster.config.read_text()
-    text = text.replace('name = "local"', f'name = "local"\nid = "local-{epoch}"', 1)
-    cluster.config.write_text(text.replace('/data"', f'/data-{epoch}"'))
 
 
 async def test_a_surviving_member_gets_a_higher_term_after_a_restore(

@@ -3,7 +3,6 @@
 import asyncio
 import signal
 import ssl
-import sys
 from pathlib import Path
 
 import pytest
@@ -11,8 +10,9 @@ import pytest
 import coord
 from coord.client.transport.channel import Tls
 from coord.config.certs import create_authority, issue, renew
-from coord.daemon.local import LocalCluster, spawn
+from coord.daemon.local import LocalCluster
 from coord.errors import CoordError, PermissionDenied
+from tests.support.cluster.coordctl import run_coordctl
 
 TIMEOUT_S = 60
 
@@ -46,20 +46,6 @@ def create_certificates(folder: Path) -> dict[str, Tls]:
     return clients
 
 
-async def coordctl(cluster: LocalCluster, *arguments: str) -> tuple[int | None, str]:
-    """Runs coordctl and returns its exit code and output, including stderr."""
-    log = cluster.folder / f"coordctl-{'-'.join(arguments[:2])}.log"
-    entry = "from coord.cli.main import main; main()"
-    command = await spawn(
-        *(sys.executable, "-c", entry, "--config", str(cluster.config), *arguments),
-        log=log,
-        pipe=True,
-    )
-    async with asyncio.timeout(TIMEOUT_S):
-        output, _ = await command.communicate()
-    return command.returncode, output.decode() + log.read_text()
-
-
 async def server_serial(address: str, tls: Tls) -> str:
     """The serial number of the certificate that a gRPC port presents to new connections."""
     context = ssl.create_default_context(cafile=str(tls.ca))
@@ -88,7 +74,7 @@ async def test_a_cluster_with_certificates_serves_only_authorized_clients(
         async with coord.Member("payments", "a", **gateway) as first:
             await first.until_primary()
             async with coord.Member("payments", "b", **gateway) as second:
-                code, output = await coordctl(cluster, "switchover", "payments")
+                code, output = await run_coordctl(cluster, "switchover", "payments")
                 assert code == 0, output
                 await second.until_primary()
 
@@ -99,10 +85,12 @@ async def test_a_cluster_with_certificates_serves_only_authorized_clients(
                 with pytest.raises(CoordError):
                     async with coord.Client(cluster.endpoints, tls=tls, timeout_ms=1000) as client:
                         await client.primary("payments")
-            code, output = await coordctl(cluster, "backup", "save", str(tmp_path / "no.backup"))
+            code, output = await run_coordctl(
+                cluster, "backup", "save", str(tmp_path / "no.backup")
+            )
             assert code == 3, output
             assert "'otto' has the role operator and may not call Backup" in output
-            assert " otto " in (await coordctl(cluster, "audit"))[1]
+            assert " otto " in (await run_coordctl(cluster, "audit"))[1]
 
             api = cluster.nodes["n1"].api
             before = await server_serial(api, clients["otto"])

@@ -9,7 +9,7 @@ import aiohttp
 
 import coord
 from coord.daemon.local import LocalCluster, Place, spawn
-from tests.agent.conftest import eventually
+from tools.polling import eventually
 
 SKEWED_CLOCK = """
 import os, time

@@ -18,7 +18,7 @@ from coord.errors import ConfigError, InvalidArgument
 from coord.server.rpc.transport import server_credentials
 from coord.tls.names import covers, identifies_node
 from coord.tls.openssl import handshake
-from tests.pki import CLIENT, SERVER, authority, leaf
+from tests.support.pki import CLIENT, SERVER, authority, leaf
 
 BOM = b"\xef\xbb\xbf"
 PAST, FUTURE = (-9, -1), (1, 9)

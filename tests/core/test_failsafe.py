@@ -5,76 +5,28 @@ from dataclasses import replace
 import pytest
 
 from coord.core import failsafe, invariants
-from coord.core.commands import (
-    DeleteGroup,
-    EndFailsafeWait,
-    Ending,
-    Grant,
-    PutGroup,
-    RemoveMember,
-    ReportFailsafe,
-    Transfer,
-)
+from coord.core.commands import DeleteGroup, EndFailsafeWait, Grant, RemoveMember, Transfer
 from coord.core.fsm.old_authority import judge
 from coord.core.fsm.restore import restore_state
 from coord.core.planning import requests
 from coord.core.state import Cause
 from coord.errors import Conflict
 from coord.wire.states import decode_state, encode_state
+from tests.support.core.failsafe import (
+    EXPIRY_MS,
+    acknowledge,
+    change,
+    end,
+    record,
+    register,
+    report,
+)
 
 LIMIT_MS = 10_000
-EXPIRY_MS = 1_100
-"""Enough for a session without heartbeats to expire."""
-
-
-def record(cluster):
-    return cluster.state.groups[cluster.group].failsafe
 
 
 def successors(cluster):
     return sorted(entry.member for entry in record(cluster).successors)
-
-
-def report(cluster, member, incarnation="", **fields):
-    command = ReportFailsafe(
-        request_id=f"report {cluster.index}",
-        handle=cluster.session(member).handle,
-        incarnation=incarnation or f"{member}-host",
-        address=f"{member}:1",
-        certificate=member.encode(),
-        **fields,
-    )
-    outcome = cluster.request(command)
-    cluster.run_planner()
-    return outcome
-
-
-def register(cluster, member, incarnation="", **fields):
-    cluster.join(member, **fields)
-    report(cluster, member, incarnation)
-
-
-def acknowledge(cluster):
-    report(cluster, cluster.primary(), acknowledged=record(cluster).version)
-
-
-def end(cluster, member, cause):
-    ending = Ending(handle=cluster.session(member).handle, cause=cause)
-    cluster.apply(cluster.planner.complete(cluster.view, Transfer(endings=(ending,))))
-    cluster.run_planner()
-
-
-def change(cluster, **settings):
-    group = cluster.state.groups[cluster.group]
-    spec = replace(group.spec, **settings)
-    return cluster.request(
-        PutGroup(
-            request_id=f"set {cluster.index}",
-            name=group.name,
-            spec=spec,
-            generation=group.generation,
-        )
-    )
 
 
 def why_ineligible(cluster, member):

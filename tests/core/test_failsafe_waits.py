@@ -19,7 +19,15 @@ from coord.core.planning.failsafe_status import assess_failsafe, list_restore_wa
 from coord.core.state import STOP_PROOF_LEVEL, Cause, GroupSpec
 from coord.server.member.failsafe import stop_report
 from coord.wire.states import decode_state, encode_state
-from tests.core.test_failsafe import EXPIRY_MS, acknowledge, change, end, record, register, report
+from tests.support.core.failsafe import (
+    EXPIRY_MS,
+    acknowledge,
+    change,
+    end,
+    record,
+    register,
+    report,
+)
 
 LIMIT_MS = 3_600_000
 PROMISE_MS = 1_010

@@ -13,7 +13,7 @@ from coord.core.events import Moved
 from coord.core.ids import GroupName, LogIndex, MemberId
 from coord.core.state import Move, Transition
 from coord.daemon.telemetry import ENABLING_VARIABLES, start_tracing
-from tests.server.one_node import OneNode
+from tests.support.server.one_node import OneNode
 
 
 @pytest.fixture(autouse=True)

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.requirements import unavailable
+from tests.support.requirements import unavailable
 from tools.harness.databases import DATABASES, Cluster, bin_dir
 
 

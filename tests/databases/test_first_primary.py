@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.databases.test_mysql_adoption import replicate, start_without_agent
+from tests.support.databases.mysql import replicate, start_without_agent
 from tools.harness.databases import GROUP, wait_for
 from tools.harness.unmanaged_postgres import base_backup, initdb, running
 

@@ -6,7 +6,7 @@ import pymysql
 import pytest
 
 from coord.config import certs
-from tests.releases.recordings import RELEASES
+from tests.support.releases.recordings import RELEASES
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.requirements import unavailable
+from tests.support.requirements import unavailable
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("postgres")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases.recordings import RELEASES
+from tests.support.releases.recordings import RELEASES
 from tools.chaos.databases import crash_campaign
 from tools.chaos.databases.crash_campaign import reboot
 from tools.harness.databases import GROUP, SQL_ERRORS, wait_for

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from coord.daemon.local import LocalCluster, spawn
-from tests.cluster.routes import ROUTES, open_route
-from tests.requirements import unavailable
+from tests.support.cluster.routes import ROUTES, open_route
+from tests.support.requirements import unavailable
 
 NODE = shutil.which("node")
 ROOT = Path(__file__).parents[2]

@@ -1,42 +1,19 @@
 """coord.fencing.redis, against a real Redis."""
 
-import subprocess
-import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 import redis
 
 from coord.errors import StaleTerm, TooMuch
 from coord.fencing.redis import RedisGuard
-from tests.requirements import find_program, require
-
-TIMEOUT_S = 60
+from tests.support.fencing.redis import redis_server
 
 
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
-    """Connected to a server of its own, on a socket in a folder of its own."""
-    require("redis")
-    server = find_program("redis-server")
-    folder: Path = tmp_path_factory.mktemp("redis")
-    settings = ["--port", "0", "--unixsocket", "socket", "--save", "", "--daemonize", "no"]
-    process = subprocess.Popen([server, *settings], cwd=folder, stdout=subprocess.DEVNULL)
-    found = redis.Redis(unix_socket_path=str(folder / "socket"))
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            found.ping()
-            break
-        except redis.ConnectionError:
-            assert process.poll() is None
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
-    yield found
-    found.close()
-    process.terminate()
-    process.wait(TIMEOUT_S)
+    with redis_server(tmp_path_factory.mktemp("redis")) as connected:
+        yield connected
 
 
 @pytest.fixture

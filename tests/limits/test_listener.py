@@ -8,11 +8,10 @@ import ssl
 
 import pytest
 
-from coord.config.certs import issue
+from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.limits.listener import Listener
-from tests.engine.transport.nodes import read_until_closed, until
-from tests.engine.transport.test_peers import contexts, create_authority
+from tests.support.engine.linked_nodes import contexts, read_until_closed, until
 
 
 @pytest.fixture(params=["asyncio", "uvloop"])

@@ -1,7 +1,7 @@
 import logging
 
 from coord.limits.logs import INTERVAL_S, RateLimitedLog
-from tests.limits.test_scheduler import Clock
+from tests.support.clocks import Clock
 
 
 def test_repeated_lines_are_counted_instead_of_written(caplog):

@@ -7,13 +7,7 @@ import pytest
 from coord.errors import TooMuch
 from coord.limits import scheduler
 from coord.limits.scheduler import LoopShare
-
-
-class Clock:
-    now_s = 0.0
-
-    def engine_s(self):
-        return self.now_s
+from tests.support.clocks import Clock
 
 
 async def settle():

@@ -10,7 +10,7 @@ from coord.node import replica
 from coord.node.cluster_clock import ClusterClock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
-from tests.node.conftest import PAYMENTS, Replicas
+from tests.support.node.replicas import PAYMENTS, Replicas
 
 HOUR_MS = 3_600_000
 both_ways = pytest.mark.parametrize("step_ms", [HOUR_MS, -HOUR_MS])

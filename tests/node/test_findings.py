@@ -14,7 +14,7 @@ from coord.node.findings import NAME, Findings, find_rollback
 from coord.node.state_check import StateCheck, StateDiverged
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
-from tests.engine.storage.rng import SeededRandom
+from tests.support.randomness import SeededRandom
 
 THREE = initial_roster(["n1", "n2", "n3"])
 

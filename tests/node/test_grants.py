@@ -27,7 +27,7 @@ from coord.core.planning.ranking import DEGRADED, FAILED, Report
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Cause, Failback, FailoverMode, GroupSpec, Opening, ZonePreference
 from coord.errors import Conflict
-from tests.node.conftest import Replicas
+from tests.support.node.replicas import Replicas
 
 
 class Service:

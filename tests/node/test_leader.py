@@ -21,7 +21,7 @@ from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, Phase
 from coord.node.port import MemberFacts
 from coord.store.v1.peer_pb2 import Beats, Held
 from coord.wire.commands import encode_command
-from tests.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
+from tests.support.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
 
 WALL_MS, WINDOW_MS = 1_700_000, 50
 FIRST_BARRIER = c.Barrier(tokens=(RAFT_TERM,))

@@ -10,8 +10,8 @@ from coord.node import replica
 from coord.node.disk_warnings import disk_warnings
 from coord.node.health_log import REPEAT_S, HealthLog
 from coord.store.v1.peer_pb2 import NodeReport
-from tests.node.conftest import PAYMENTS, Replicas
-from tests.node.test_replica_steps import ENCODED, NOTE, Node
+from tests.support.node.replicas import PAYMENTS, Replicas
+from tests.support.node.stepped import ENCODED, NOTE, Node
 
 
 def test_members_join_renew_and_fail_over_while_every_disk_is_low():

@@ -11,7 +11,7 @@ from coord.core.nodes import FEATURE_LEVEL, initial_roster
 from coord.core.nodes import Node as Peer
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening, State
-from coord.engine.port import Entry, Ready, StateSnapshot
+from coord.engine.port import Entry, StateSnapshot
 from coord.errors import (
     BrokenInvariant,
     ConfigError,
@@ -23,71 +23,13 @@ from coord.errors import (
 from coord.node import replica as module
 from coord.node.batch_window import CONCURRENT_MIN, GAP_MS
 from coord.node.heartbeats import TAKEN_MAX
-from coord.node.leader import Phase
 from coord.node.pending import RESEND_MS
-from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, MIN_RESEND_MS, Replica
+from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, MIN_RESEND_MS
 from coord.store.v1.peer_pb2 import Envelope, NodeReport, Talk
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
-from tests.node.conftest import SharedClock
-from tests.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
-
-NOTE = c.Note(request_id="r")
-ENCODED = encode_command(NOTE)
-NEVER_MS = 99_000
-
-
-def snapshot_of(state):
-    return StateSnapshot(state.applied, RAFT_TERM, encode_state(state))
-
-
-class Node:
-    """A follower of n2. It starts from a snapshot with the primary `a`, whose window is 50 ms."""
-
-    def __init__(self, **options):
-        self.log, self.engine, self.clock = Log(), ScriptedEngine(), SharedClock()
-        self.log.grant(self.log.join("a"))
-        self.engine.snapshot = snapshot_of(self.log.state)
-        self.clock.ms = 1000
-        self.replica = Replica(
-            name="n1", engine=self.engine, clock=self.clock, settings=SETTINGS, **options
-        )
-        self.replica.start()
-        self.engine.follow("n2")
-        self.step()
-
-    def step(self, after_ms=0, **ready):
-        self.clock.ms += after_ms
-        self.engine.ready = Ready(**ready)
-        return self.replica.finish(self.replica.step())
-
-    def sent(self, after_ms=0):
-        return [(peer, envelope.talk) for peer, envelope in self.step(after_ms).outbox]
-
-    def entries(self, *commands):
-        first = self.replica.state.applied + 1
-        return [Entry(i, RAFT_TERM, encode_command(one)) for i, one in enumerate(commands, first)]
-
-    def commit(self, *commands, after_ms=0):
-        return self.step(after_ms, committed=self.entries(*commands))
-
-    def receive(self, peer="n2", **talk):
-        assert self.replica.receive(peer, Envelope(talk=talk)) is None
-
-    def lead(self):
-        self.engine.lead()
-        assert self.sent() == [(n, Talk(ask_held={"round": RAFT_TERM})) for n in ("n2", "n3")]
-        for peer in ("n2", "n3"):
-            self.receive(peer, held={"round": RAFT_TERM})
-        self.step()
-        self.commit(*self.engine.proposed())
-        self.step()
-        assert self.replica.leader.phase is Phase.ACTIVE
-        return self
-
-    @property
-    def due_in_ms(self):
-        return self.replica.due_in_ms(NEVER_MS)
+from tests.support.node.scripted import RAFT_TERM, SETTINGS
+from tests.support.node.stepped import ENCODED, NEVER_MS, NOTE, Node, snapshot_of
 
 
 @pytest.fixture

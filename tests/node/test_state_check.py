@@ -2,19 +2,10 @@
 
 from dataclasses import replace
 
-from coord.core.nodes import Node, NodeRole, initial_roster
+from coord.core.nodes import Node, NodeRole
 from coord.core.state import Outcome, State
 from coord.node.state_check import _digest, compare
-from coord.store.v1 import peer_pb2
-
-THREE = initial_roster(["n1", "n2", "n3"])
-
-
-def report(node, digests, level=3, incarnation=b"first"):
-    checkpoints = [{"index": index, "digest": digest} for index, digest in digests.items()]
-    return peer_pb2.NodeReport(
-        node=node, checkpoints=checkpoints, feature_level=level, incarnation=incarnation
-    )
+from tests.support.node.reports import THREE, report
 
 
 def outvoted(reports, roster=THREE, known=()):

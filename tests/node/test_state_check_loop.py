@@ -22,7 +22,7 @@ from coord.node.state_check import (
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
 from coord.wire.states import state_digest
-from tests.node.test_state_check import THREE, report
+from tests.support.node.reports import THREE, report
 
 
 class Node(Executor):

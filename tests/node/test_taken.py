@@ -7,7 +7,7 @@ import pytest
 from coord.core.ids import TERM_COUNTER_BITS
 from coord.errors import InvalidArgument, Unavailable
 from coord.node.taken import check_taken
-from tests.node.scripted import Log
+from tests.support.node.scripted import Log
 
 TERM = 3 << TERM_COUNTER_BITS | 1
 

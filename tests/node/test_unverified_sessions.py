@@ -12,8 +12,8 @@ from coord.core.state import GroupSpec, Opening
 from coord.errors import InvalidArgument
 from coord.node.heartbeats import HeartbeatBuffer
 from coord.node.waiters import Waiters
-from tests.node.conftest import PAYMENTS
-from tests.node.loops import running
+from tests.support.node.loops import running
+from tests.support.node.replicas import PAYMENTS
 
 SESSION = b"s" * 16
 

@@ -10,7 +10,7 @@ from coord.core.events import FailsafeChanged, SlotsChanged
 from coord.core.state import GroupSpec
 from coord.errors import NotFound
 from coord.node.waiters import BROADCAST_SLOTS_MAX, Waiters
-from tests.node.scripted import Log
+from tests.support.node.scripted import Log
 
 
 class Node(Log):

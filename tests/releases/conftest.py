@@ -1,6 +1,6 @@
 import pytest
 
-from tests.releases.recordings import RELEASES
+from tests.support.releases.recordings import RELEASES
 
 
 @pytest.fixture(params=RELEASES, ids=lambda release: release.commit)

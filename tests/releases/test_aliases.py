@@ -14,7 +14,7 @@ from coord import compat
 from coord.config import load
 from coord.errors import Unavailable
 from coord.fencing.terms import Fences
-from tests.client.test_endpoints import FixedRandom
+from tests.support.randomness import FixedRandom
 
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1", "127.0.0.1:2"]

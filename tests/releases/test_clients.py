@@ -11,44 +11,13 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.daemon.local import LocalCluster, spawn
-from tests.agent.conftest import WRITER, AgentGroup, eventually
-from tests.releases.recordings import RELEASES
-from tests.releases.test_upgrade import run_from
+from coord.daemon.local import LocalCluster
+from tests.support.agent.group import WRITER, AgentGroup
+from tests.support.releases.installations import COORDCTL, OLD_SERVICE, python, succeeds
+from tests.support.releases.recordings import RELEASES
+from tools.polling import eventually
 
-OLD_SERVICE = """
-import asyncio, os, coord
-
-assert coord.__file__.startswith(os.getcwd())
-
-async def main():
-    async with coord.Member(
-        "payments",
-        "old",
-        on_promote=lambda grant: print("promoted", grant.term, flush=True),
-        on_demote=lambda grant: print("demoted", grant.term, flush=True),
-    ):
-        await asyncio.Event().wait()
-
-asyncio.run(main())
-"""
-COORDCTL = "from coord.cli.main import main; main()"
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
-
-
-async def python(installation, cluster, *arguments):
-    return await spawn(
-        *(*run_from(installation).enter, sys.executable, *arguments),
-        log=cluster.folder / "clients.log",
-        pipe=True,
-        endpoints=cluster.endpoints,
-    )
-
-
-async def succeeds(installation, cluster, *arguments):
-    process = await python(installation, cluster, *arguments)
-    await process.communicate()
-    assert process.returncode == 0, (cluster.folder / "clients.log").read_text()
 
 
 async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, previous_release):

@@ -1,8 +1,9 @@
 """`coordctl config apply` in a cluster of mixed versions."""
 
 from coord.daemon.local import LocalCluster
-from tests.releases.recordings import releases_below
-from tests.releases.test_upgrade import coordctl, run_from
+from tests.support.cluster.coordctl import coordctl
+from tests.support.releases.installations import run_from
+from tests.support.releases.recordings import releases_below
 
 
 @releases_below(4)

@@ -8,11 +8,10 @@ import pytest
 import coord
 from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster, Place
-from tests.agent.conftest import eventually
-from tests.cluster.test_failsafe import admin, group, read_group, set_limit
-from tests.releases.recordings import releases_below
-from tests.releases.test_clients import OLD_SERVICE, python
-from tests.releases.test_upgrade import restart_node, run_from
+from tests.support.cluster.failsafe import admin, group, read_group, set_limit
+from tests.support.releases.installations import OLD_SERVICE, python, restart_node, run_from
+from tests.support.releases.recordings import releases_below
+from tools.polling import eventually
 
 
 @releases_below(5)

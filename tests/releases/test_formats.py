@@ -15,8 +15,8 @@ from coord.api.v1 import admin_pb2, discovery_pb2, failsafe_pb2, member_pb2, typ
 from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
 from coord.wire.fields import is_repeated
-from tests.releases.recordings import Release
-from tests.releases.replay import replay_state
+from tests.support.releases.recordings import Release
+from tests.support.releases.replay import replay_state
 
 ROOT = Path(__file__).parents[2]
 DEPTH = 4

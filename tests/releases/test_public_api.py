@@ -12,7 +12,7 @@ import pytest
 
 import coord
 from tests.releases import public_api
-from tests.releases.recordings import RELEASES
+from tests.support.releases.recordings import RELEASES
 
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1"]

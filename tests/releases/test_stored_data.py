@@ -12,10 +12,16 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
-from tests.cluster.test_restore import reconfigure_as_new_cluster
-from tests.releases.recordings import releases_below
-from tests.releases.test_clients import COORDCTL, succeeds
-from tests.releases.test_upgrade import coordctl, feature_level, reaches_level, run_from
+from tests.support.cluster.coordctl import coordctl
+from tests.support.cluster.restore import reconfigure_as_new_cluster
+from tests.support.releases.installations import (
+    COORDCTL,
+    feature_level,
+    reaches_level,
+    run_from,
+    succeeds,
+)
+from tests.support.releases.recordings import releases_below
 
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 

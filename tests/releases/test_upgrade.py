@@ -2,60 +2,21 @@
 
 import asyncio
 import re
-import sys
 from pathlib import Path
 
-import grpc.aio
-
 import coord
-from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.nodes import FEATURE_LEVEL
-from coord.daemon.local import LocalCluster, Place, spawn
-from coord.wire.states import decode_state
-from tests.agent.conftest import eventually
-from tests.releases.recordings import Release, releases_below
+from coord.daemon.local import LocalCluster, Place
+from tests.support.cluster.coordctl import coordctl
+from tests.support.releases.installations import (
+    feature_level,
+    reaches_level,
+    restart_node,
+    run_from,
+)
+from tests.support.releases.recordings import Release, releases_below
 
 TIMEOUT_S = 60
-
-
-def run_from(installation: Path) -> Place:
-    """Runs a process in `installation`, where Python then finds `coord` first."""
-    return Place(enter=("/usr/bin/env", "-C", str(installation)))
-
-
-async def coordctl(cluster: LocalCluster, *arguments: str, fails: bool = False) -> str:
-    log = cluster.folder / "coordctl.log"
-    process = await spawn(
-        *(sys.executable, "-c", "from coord.cli.main import main; main()", *arguments),
-        log=log,
-        pipe=True,
-        endpoints=cluster.endpoints,
-    )
-    async with asyncio.timeout(TIMEOUT_S):
-        output, _ = await process.communicate()
-    assert bool(process.returncode) == fails, log.read_text()
-    return log.read_text() if fails else output.decode()
-
-
-async def feature_level(cluster: LocalCluster) -> int:
-    async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
-        backup = await admin_pb2_grpc.AdminServiceStub(channel).Backup(admin_pb2.BackupRequest())
-    return decode_state(backup.state).feature_level
-
-
-async def reaches_level(cluster: LocalCluster, level: int) -> None:
-    async def reached() -> bool:
-        return await feature_level(cluster) == level
-
-    await eventually(reached)
-
-
-async def restart_node(cluster: LocalCluster, name: str, place: Place) -> None:
-    """Restarts a node from another installation, as `systemctl restart` does after an upgrade."""
-    await cluster.stop(name)
-    cluster.nodes[name].place = place
-    await cluster.start(name)
-    await cluster.ready()
 
 
 async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(

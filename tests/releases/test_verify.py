@@ -9,8 +9,8 @@ import grpc.aio
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, Place, spawn
-from tests.releases.recordings import RELEASES
-from tests.releases.test_upgrade import run_from
+from tests.support.releases.installations import run_from
+from tests.support.releases.recordings import RELEASES
 
 PREVIOUS = RELEASES[-1]
 

@@ -1,48 +1,14 @@
 """Fixtures for a real gRPC server on loopback, backed by an in-memory node."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
-from types import SimpleNamespace
+from collections.abc import Callable
 from typing import Any
 
-import grpc
 import pytest
 
-from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
-from coord.server.serve import Server, start_server
-from tests.server.member_stream import TIMEOUT_S, SessionClient
-from tests.server.one_node import OneNode, RandomSource
-
-
-@asynccontextmanager
-async def _serving(
-    node: OneNode | None = None, address: str = "127.0.0.1:0", **options: Any
-) -> AsyncIterator[Any]:
-    """A real gRPC server on loopback with a client for each service."""
-    node = node or OneNode()
-    server: Server = await start_server(
-        node, address=address, clock=node.clock, rng=RandomSource(), **options
-    )
-    async with AsyncExitStack() as stack:
-        stack.push_async_callback(server.stop)
-
-        async def channel(*settings: tuple[str, int]) -> grpc.aio.Channel:
-            target = f"127.0.0.1:{server.port}"
-            return await stack.enter_async_context(grpc.aio.insecure_channel(target, settings))
-
-        shared = await channel()
-        members = member_pb2_grpc.MemberServiceStub(shared)
-        yield SimpleNamespace(
-            node=node,
-            server=server,
-            channel=shared,
-            members=members,
-            discovery=discovery_pb2_grpc.DiscoveryServiceStub(shared),
-            admin=admin_pb2_grpc.AdminServiceStub(shared),
-            connect=lambda: SessionClient(members),
-            new_channel=channel,
-        )
+from tests.support.server.member_stream import TIMEOUT_S
+from tests.support.server.one_node import OneNode
+from tests.support.server.serving import serving
 
 
 async def _eventually(condition: Callable[[], Any]) -> None:
@@ -52,9 +18,9 @@ async def _eventually(condition: Callable[[], Any]) -> None:
             await asyncio.sleep(0.005)
 
 
-@pytest.fixture
-def serving() -> Any:
-    return _serving
+@pytest.fixture(name="serving")
+def serving_fixture() -> Any:
+    return serving
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.keys import slot_for
-from tests.server.member_stream import TIMEOUT_S
+from tests.support.server.member_stream import TIMEOUT_S
 
 LOCAL = discovery_pb2.CONSISTENCY_LOCAL
 

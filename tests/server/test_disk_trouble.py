@@ -8,8 +8,7 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.core.commands import DeleteGroup
 from coord.engine.raft import disk_health
-from tests.node.loops import running, until
-from tests.server.test_majority import block_fsync
+from tests.support.node.loops import block_fsync, running, until
 
 
 async def status_with(node, text):

@@ -1,28 +1,13 @@
 """The real node loop answers only what a majority has on disk."""
 
 import asyncio
-import threading
 
 import grpc
 import pytest
 
 from coord.api.v1 import discovery_pb2
 from coord.core.commands import DeleteGroup
-from tests.node.loops import running, until
-
-
-def block_fsync(nodes):
-    """Returns the names of the nodes that are waiting, and the event that lets them go on."""
-    blocked, release = set(), threading.Event()
-    for node in nodes:
-
-        def slow_sync(name=node.name, sync=node.engine.sync):
-            blocked.add(name)
-            release.wait()
-            sync()
-
-        node.engine.sync = slow_sync
-    return blocked, release
+from tests.support.node.loops import block_fsync, running, until
 
 
 async def test_nothing_is_committed_before_a_follower_has_synced_it():

@@ -14,7 +14,7 @@ from coord.errors import PermissionDenied, TooMuch, Unavailable
 from coord.server.member.sessions import SessionCommands
 from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
-from tests.server.requests import PRIMARY, SECRET, STANDBY, populated
+from tests.support.server.requests import PRIMARY, SECRET, STANDBY, populated
 
 REFUSALS = 3
 

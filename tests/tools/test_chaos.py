@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.requirements import unavailable
+from tests.support.requirements import unavailable
 from tools.chaos import agents, bystanders
 from tools.chaos.checker import (
     SLACK_MS,

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.requirements import unavailable
+from tests.support.requirements import unavailable
 from tools.chaos.namespaces import build_namespace_prefix
 
 ROOT = Path(__file__).parents[2]

@@ -14,8 +14,8 @@ from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import OperatorSessions
-from tests.requirements import find_program, require
-from tests.web.fake_node import FakeApi, FakeNode
+from tests.support.requirements import find_program, require
+from tests.support.web.fake_node import FakeApi, FakeNode
 
 BROWSER_TIMEOUT_MS = 45_000
 """Generous, because Chromium is slow on a loaded machine."""

@@ -6,7 +6,7 @@ import pytest
 
 from coord.errors import ConfigError
 from coord.web.app import start_http
-from tests.web.fake_node import FakeApi, FakeNode
+from tests.support.web.fake_node import FakeApi, FakeNode
 
 
 async def test_port_in_use_is_reported_with_a_remedy(serving: Any) -> None:

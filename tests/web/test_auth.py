@@ -8,7 +8,7 @@ import aiohttp
 
 from coord.errors import Unauthenticated
 from coord.web.app import start_http
-from tests.web.fake_node import FakeApi, FakeNode
+from tests.support.web.fake_node import FakeApi, FakeNode
 
 
 def authenticate(token: str, certificate: Mapping[str, Any] | None) -> None:

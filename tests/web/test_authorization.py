@@ -8,7 +8,7 @@ from coord.api.v1 import admin_pb2
 from coord.errors import TooMuch
 from coord.server.rpc import auth
 from coord.web import sessions
-from tests.web.test_sessions import Browser
+from tests.support.web.browser import Browser
 
 PROBES = {
     "/healthz",

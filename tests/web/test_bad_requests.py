@@ -8,8 +8,8 @@ import pytest
 
 from coord.api.v1 import admin_pb2
 from coord.web import sessions
-from tests.web.raw_client import MALFORMED_HTTP, connect, exchange, request
-from tests.web.test_sessions import Browser
+from tests.support.web.browser import Browser
+from tests.support.web.raw_client import MALFORMED_HTTP, connect, exchange, request
 
 JSON = b"Content-Type: application/json"
 ORIGIN = b"Origin: http://localhost"

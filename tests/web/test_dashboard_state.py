@@ -4,7 +4,7 @@ import json
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.web.dashboard_state import DashboardState
-from tests.web.fake_node import FakeNode
+from tests.support.web.fake_node import FakeNode
 
 
 async def test_large_group_sends_only_vacant_and_moving_slots() -> None:

@@ -3,17 +3,14 @@
 import json
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from coord.core.slo import OUTAGE_NAMES
 from coord.web.metrics import list_metrics
-from tests.requirements import find_program, require
+from tests.support.requirements import find_program, require
+from tests.support.web.grafana import DEPLOY, GRAFANA, find_queries
 
-DEPLOY = Path(__file__).parents[2] / "deploy"
 ALERTS = DEPLOY / "prometheus/alerts.yml"
-GRAFANA = DEPLOY / "grafana/coord.json"
 
 
 def promtool(*arguments: object) -> None:
@@ -23,17 +20,6 @@ def promtool(*arguments: object) -> None:
         [program, *map(str, arguments)], capture_output=True, text=True, cwd=ALERTS.parent
     )
     assert done.returncode == 0, done.stdout + done.stderr
-
-
-def find_queries(node: Any) -> Iterator[str]:
-    """Yield every query in the Grafana dashboard."""
-    if isinstance(node, dict):
-        yield from (value for key, value in node.items() if key == "expr")
-        for value in node.values():
-            yield from find_queries(value)
-    elif isinstance(node, list):
-        for value in node:
-            yield from find_queries(value)
 
 
 def test_alerts_fire_when_they_should() -> None:

@@ -24,8 +24,8 @@ from coord.system import SystemClock
 from coord.web import dns as dns_server
 from coord.web.dns import DnsServer, start_dns
 from coord.web.dns_records import DnsResponder
-from tests.web.fake_node import FakeNode
-from tests.web.raw_client import connect, read_to_end
+from tests.support.web.fake_node import FakeNode
+from tests.support.web.raw_client import connect, read_to_end
 
 LOCAL = "127.0.0.1"
 TIMEOUT_S = 60

@@ -17,7 +17,7 @@ from coord.system import SystemClock
 from coord.web import admission, build_queue, encoding, json_api, sender
 from coord.wire.api import duration_to_proto
 from coord.wire.json import to_json_dict
-from tests.web.raw_client import TIMEOUT_S, connect, exchange, read_to_end, request
+from tests.support.web.raw_client import TIMEOUT_S, connect, exchange, read_to_end, request
 
 HEALTH = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"
 STATUS = request(b"GET /v1/status")

@@ -1,6 +1,5 @@
 """Operator sign-in and actions, and their protection against other users and other sites."""
 
-import json
 import ssl
 from pathlib import Path
 from typing import Any
@@ -18,37 +17,10 @@ from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import start_http
 from coord.web.sessions import OperatorSessions
-from tests.web.fake_node import FakeApi, FakeNode
+from tests.support.web.browser import Browser
+from tests.support.web.fake_node import FakeApi, FakeNode
 
 PAUSE = {"group": "payments", "reason": "upgrade"}
-
-
-class Browser:
-    """Sends requests as the dashboard's script does, with a cookie jar."""
-
-    def __init__(self, port: Any, host: str = "127.0.0.1") -> None:
-        self.root = f"http://{host}:{port.server.port}"
-        self._client = aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True))
-
-    async def __aenter__(self) -> "Browser":
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._client.close()
-
-    async def fetch(
-        self, path: str, body: object = None, *, method: str = "POST", **headers: str
-    ) -> tuple[int, Any]:
-        headers = {"Origin": self.root, "Content-Type": "application/json"} | headers
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
-        async with self._client.request(
-            method, self.root + path, data=data, headers=headers
-        ) as response:
-            self.headers = response.headers
-            return response.status, await response.json()
-
-    async def sign_in(self, name: str) -> tuple[int, Any]:
-        return await self.fetch("/v1/session", {"token": f"{name}'s token"})
 
 
 async def test_operator_signs_in_acts_as_the_audited_actor_and_signs_out(serving: Any) -> None:

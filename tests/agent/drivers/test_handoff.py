@@ -12,8 +12,8 @@ import pytest
 
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
-from tests.agent.test_parent import kill_with_spare
-from tests.requirements import require
+from tests.support.processes import kill_with_spare
+from tests.support.requirements import require
 from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps

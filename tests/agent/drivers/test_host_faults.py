@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
-from tests.requirements import unavailable
+from tests.support.requirements import unavailable
 from tools.chaos.namespaces import REAPER, build_namespace_prefix
 
 ROOT = Path(__file__).parents[3]

@@ -10,7 +10,7 @@ from coord.agent.drivers import continuity, lineage
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Record
 from coord.agent.drivers.settings import SynchronousMode
-from tests.agent.drivers.lineage_model import Model
+from tests.support.agent.lineage_model import Model
 
 DATABASES = ("postgres", "mariadb", "mysql")
 LOST = "acknowledged commit lost"

@@ -18,7 +18,7 @@ from coord.agent.http.server import CONNECTIONS_MAX
 from coord.client.witness import ask
 from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument
-from tests.web.raw_client import MALFORMED_HTTP, exchange
+from tests.support.web.raw_client import MALFORMED_HTTP, exchange
 
 HAPROXY = Path(__file__).parents[3] / "deploy/haproxy/agents.cfg"
 WRITES = {"", "primary", "master", "read-write", "leader"}

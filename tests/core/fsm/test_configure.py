@@ -4,12 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Configure, ConfiguredGroup, Found, PutGroup, RaiseLevel
+from coord.core.commands import Found, PutGroup, RaiseLevel
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.restore import restore_state
 from coord.core.state import CONFIGURE_LEVEL, Group, GroupSpec
 from coord.wire.states import decode_state, encode_state
-from tests.core.conftest import Harness
+from tests.support.core.configure import command, group
+from tests.support.core.harness import Harness
 
 
 @pytest.fixture
@@ -18,22 +19,6 @@ def cluster():
     cluster.apply(RaiseLevel(level=CONFIGURE_LEVEL))
     cluster.create()
     return cluster
-
-
-def command(cluster, groups=(), **changes):
-    previous = cluster.state.settings
-    return Configure(
-        request_id=f"configure {cluster.index}",
-        settings=replace(previous, **changes),
-        previous=previous,
-        groups=tuple(groups),
-        actor="anna",
-    )
-
-
-def group(name, generation=0, **fields):
-    spec = GroupSpec(**fields)
-    return ConfiguredGroup(name=name, spec=spec, from_file=spec, generation=generation)
 
 
 def test_a_live_session_keeps_its_lease_and_a_new_one_gets_the_new_values(cluster):

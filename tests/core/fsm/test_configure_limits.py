@@ -5,7 +5,7 @@ import pytest
 from coord.core.commands import RaiseLevel
 from coord.core.fsm import admin, configure
 from coord.core.state import CONFIGURE_LEVEL, FAILSAFE_LEVEL
-from tests.core.fsm.test_configure import command, group
+from tests.support.core.configure import command, group
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import pytest
 
 from coord.core.state import FAILSAFE_LEVEL
 from coord.wire.commands import encode_command
-from tests.core.fsm.random_logs import RandomLog
-from tests.releases.recordings import RELEASES
+from tests.support.core.random_logs import RandomLog
+from tests.support.releases.recordings import RELEASES
 
 START = {"found": 2, "raise_level": 3, "put_group": 2}
 MIXES = {

@@ -1,41 +1,15 @@
 """A restore waits for whatever any of its sources shows."""
 
-from dataclasses import replace
-
 import pytest
 
 from coord.core.commands import DeleteGroup, Found, RaiseLevel
 from coord.core.fsm.old_authority import judge
 from coord.core.fsm.restore import restore_state
 from coord.core.identity import ANCESTORS_KEPT
-from coord.core.state import Failsafe, Group, GroupSpec, Settings, State
-from coord.wire.states import decode_state, encode_state
-from tests.core.conftest import Harness
+from coord.core.state import State
+from tests.support.core.restore import SETTINGS, payments, started, state
 
-SETTINGS = Settings(cluster_id="c", cluster_uid="u", lease_default_ms=1000, lease_max_ms=1000)
 QUIET_MS = 1010
-
-
-def state(applied, *groups, **settings):
-    return State(
-        settings=replace(SETTINGS, **settings),
-        applied=applied,
-        groups={group.name: group for group in groups},
-        members={group.name: {} for group in groups},
-    )
-
-
-def payments(**spec):
-    record = Failsafe(limit_ms=spec["failsafe_ms"]) if "failsafe_ms" in spec else None
-    return Group(name="payments", spec=GroupSpec(**spec), failsafe=record)
-
-
-def started(initial):
-    cluster = Harness()
-    cluster.state, cluster.index = decode_state(encode_state(initial)), initial.applied
-    cluster.planner.start(cluster.view)
-    cluster.advance_ms(0)
-    return cluster
 
 
 def former_term(cluster):

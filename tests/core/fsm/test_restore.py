@@ -14,8 +14,7 @@ from coord.core.planning.explain import explain
 from coord.core.state import Cause, State
 from coord.errors import Conflict
 from coord.wire.states import encode_state
-from tests.core.conftest import Harness
-from tests.core.fsm.test_transfers import set_heirs
+from tests.support.core.harness import Harness, set_heirs
 
 EPOCH = 1_000_000
 LONGEST_MS = 60_600

@@ -22,7 +22,7 @@ from coord.core.state import (
     ReleaseRequest,
     Slot,
 )
-from tests.core.fsm.test_old_authority import SETTINGS, payments, started, state
+from tests.support.core.restore import SETTINGS, payments, started, state
 
 
 def test_the_epoch_is_a_whole_number_that_fits_into_a_term():

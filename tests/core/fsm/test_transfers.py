@@ -4,24 +4,9 @@ from typing import Any
 
 import pytest
 
-from coord.core.commands import Grant, Refuse, SetHeirs, Transfer
-from coord.core.ids import NO_SESSION, MemberId, SlotIndex, Term
-from coord.core.state import Outcome
-
-
-def set_heirs(cluster: Any, *heirs: str, data: str = "db-1", term: int | None = None) -> Outcome:
-    slot = cluster.state.groups[cluster.group].slots[0]
-    outcome: Outcome = cluster.request(
-        SetHeirs(
-            request_id=f"heirs {cluster.index}",
-            group=cluster.group,
-            slot=SlotIndex(0),
-            term=Term(slot.term if term is None else term),
-            data=data,
-            heirs=tuple(MemberId(heir) for heir in heirs),
-        )
-    )
-    return outcome
+from coord.core.commands import Grant, Refuse, Transfer
+from coord.core.ids import NO_SESSION
+from tests.support.core.harness import set_heirs
 
 
 def create_group(cluster: Any) -> None:

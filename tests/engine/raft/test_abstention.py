@@ -10,10 +10,10 @@ from coord.engine.raft.replication import Replicator
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
-from tests.engine.single_engine import SingleEngine
-from tests.engine.storage.test_journal import segments
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.journals import segments
+from tests.support.engine.safeguards import fails_without, nothing
+from tests.support.engine.single_engine import SingleEngine
 
 VOTES_ANYWAY = [(Elections, "_abstains", nothing)]
 
@@ -53,7 +53,7 @@ def assert_recovers(cluster):
     assert len({member.state for member in cluster.members.values()}) == 1
 
 
-@needs(abstention=VOTES_ANYWAY)
+@fails_without(abstention=VOTES_ANYWAY)
 def test_no_leader_is_elected_without_an_entry_that_a_voter_lost():
     for size, damaged, stopped in [(3, [1], [0]), (3, [0], [1]), (5, [0, 1], [2])]:
         cluster, names = settled(size)
@@ -73,7 +73,7 @@ def test_no_leader_is_elected_without_an_entry_that_a_voter_lost():
         assert_recovers(cluster)
 
 
-@needs(abstention=VOTES_ANYWAY)
+@fails_without(abstention=VOTES_ANYWAY)
 def test_an_abstaining_node_grants_nothing_and_never_campaigns():
     node = SingleEngine()
     node.append("n2", 1, (1, 0), 1, 1)
@@ -91,7 +91,7 @@ def test_an_abstaining_node_grants_nothing_and_never_campaigns():
     assert not any(message.vote_reply.granted for _, message in sent)
 
 
-@needs(abstention=VOTES_ANYWAY)
+@fails_without(abstention=VOTES_ANYWAY)
 def test_a_single_node_does_not_continue_without_its_entries():
     cluster, names = settled(1)
     lose_a_commit(cluster, names, [])
@@ -121,7 +121,7 @@ def test_a_snapshot_refills_the_log():
     assert cluster.members[names[1]].installs == 1
 
 
-@needs(stored_since=[(Replicator, "since", property(lambda self: self.membership.since))])
+@fails_without(stored_since=[(Replicator, "since", property(lambda self: self.membership.since))])
 def test_a_node_that_lost_the_entry_that_added_it_is_refilled():
     cluster, _ = settled(3)
     new = cluster.join("n4")
@@ -157,13 +157,13 @@ def restarted_after_a_commit():
     return node
 
 
-@needs(stored_commit=[(Journal, "setRaftCommitIndex", nothing)])
+@fails_without(stored_commit=[(Journal, "setRaftCommitIndex", nothing)])
 def test_a_restart_does_not_let_a_leader_overwrite_committed_entries():
     with pytest.raises(Contradiction, match="backup save --data-dir"):
         restarted_after_a_commit().append("n3", 2, (2, 1), 2)
 
 
-@needs(snapshot_check=[(validation, "check_snapshot", nothing)])
+@fails_without(snapshot_check=[(validation, "check_snapshot", nothing)])
 def test_a_snapshot_cannot_overwrite_committed_entries_either():
     chunk = peer_pb2.SnapshotChunk(last_index=3, last_term=2, total_bytes=1)
     with pytest.raises(Contradiction):

@@ -4,7 +4,7 @@ import pytest
 
 from coord.engine.port import RaftRole
 from coord.engine.raft.backoff import DELAY_WINDOW_S
-from tests.engine.cluster import Cluster
+from tests.support.engine.cluster import Cluster
 
 SEEDS = range(5)
 

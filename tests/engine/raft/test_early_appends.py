@@ -7,9 +7,9 @@ from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
 from coord.sim.env.disk import PowerLoss
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without
+from tests.support.engine.single_engine import SingleEngine
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 
@@ -49,7 +49,7 @@ def all_at_once(self: Stepper, core: SyncObj, ready: Ready) -> None:
     ready.early, ready.outbox = ready.outbox, []
 
 
-@needs(own_disk_first=[(Stepper, "_release_appends_early", all_at_once)])
+@fails_without(own_disk_first=[(Stepper, "_release_appends_early", all_at_once)])
 def test_a_single_voter_sends_no_commit_before_its_own_sync() -> None:
     """Otherwise its learner would apply an entry that the leader then loses."""
     cluster = Cluster(1)

@@ -4,9 +4,9 @@ from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
 from coord.engine.raft.election import Elections, PreVote
 from coord.store.v1.peer_pb2 import Append, TimeoutNow, VoteReply, VoteRequest
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
+from tests.support.engine.single_engine import SingleEngine
 
 N1, N2, N3 = NodeName("n1"), NodeName("n2"), NodeName("n3")
 
@@ -91,7 +91,7 @@ def test_only_the_leader_can_ask_a_node_to_take_over() -> None:
     assert node.engine.status().role is RaftRole.CANDIDATE
 
 
-@needs(
+@fails_without(
     priority=[(Elections, "_pre_vote_is_recent", lambda _: False)],
     yielding=[(Elections, "_cancel_campaign", nothing)],
 )
@@ -111,7 +111,7 @@ def test_a_leader_whose_process_dies_is_replaced_at_once_by_a_single_election() 
         assert sum(status.elections for status in cluster.statuses().values()) == before + 1
 
 
-@needs(priority=[(Elections, "_pre_vote_is_recent", lambda _: False)])
+@fails_without(priority=[(Elections, "_pre_vote_is_recent", lambda _: False)])
 def test_in_concurrent_pre_votes_the_lower_name_wins_unless_its_log_is_older() -> None:
     node = SingleEngine()
     node.time_out()
@@ -126,7 +126,7 @@ def test_an_isolated_node_soon_stops_blocking_other_pre_votes() -> None:
     assert request_vote(node, pre=True, last_index=1, last_term=0).granted
 
 
-@needs(retry_rejected=[(Elections, "_retry_rejected", nothing)])
+@fails_without(retry_rejected=[(Elections, "_retry_rejected", nothing)])
 def test_a_rejected_pre_vote_is_granted_when_the_leader_disconnects() -> None:
     node = SingleEngine()
     node.deliver("n3", 4, append=Append(previous_index=1))
@@ -136,7 +136,7 @@ def test_a_rejected_pre_vote_is_granted_when_the_leader_disconnects() -> None:
     assert answer.granted
 
 
-@needs(reconnect=[(Elections, "on_leader_reconnected", nothing)])
+@fails_without(reconnect=[(Elections, "on_leader_reconnected", nothing)])
 def test_stickiness_returns_when_the_leader_reconnects() -> None:
     node = SingleEngine()
     node.deliver("n3", 4, append=Append(previous_index=1))
@@ -145,7 +145,9 @@ def test_stickiness_returns_when_the_leader_reconnects() -> None:
     assert not request_vote(node, pre=True).granted
 
 
-@needs(stickiness=[(Elections, "_has_live_leader", lambda elections: elections.core.is_leader())])
+@fails_without(
+    stickiness=[(Elections, "_has_live_leader", lambda elections: elections.core.is_leader())]
+)
 def test_connections_that_break_one_by_one_depose_no_leader() -> None:
     for size in (3, 5):
         cluster = Cluster(size)

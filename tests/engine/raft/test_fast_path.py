@@ -3,8 +3,8 @@
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.single_engine import SingleEngine
 
 LEADER = NodeName("n2")
 

@@ -10,8 +10,8 @@ from coord.engine.raft.stepper import Stepper
 from coord.engine.settings import EngineSettings
 from coord.store.v1 import peer_pb2
 from coord.store.v1.command_pb2 import Command
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
 
 LIMIT = 1 << 20
 FULL = LIMIT // 32
@@ -115,7 +115,7 @@ def test_equally_slow_nodes_keep_their_leader_and_their_majority(sync_s):
     assert cluster.succession == [cluster.first]
 
 
-@needs(signs_of_life=[(Stepper, "_reply_during_sync", nothing)])
+@fails_without(signs_of_life=[(Stepper, "_reply_during_sync", nothing)])
 def test_a_leader_keeps_a_majority_that_is_slow():
     cluster = Disks()
     cluster.sync_s = dict.fromkeys(cluster.others, 1.2)
@@ -218,7 +218,7 @@ def test_a_handover_that_fails_is_repeated_with_backoff(monkeypatch):
     assert len(attempts) == 4
 
 
-@needs(deferral=[(Handover, "has_better_candidate", nothing)])
+@fails_without(deferral=[(Handover, "has_better_candidate", nothing)])
 def test_a_healthy_node_wins_the_election():
     for seed in range(4):
         cluster = Disks(seed=seed)

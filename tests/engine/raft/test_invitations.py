@@ -3,8 +3,8 @@
 import pytest
 
 from coord.store.v1.peer_pb2 import Append, Invitation, VoteReply, VoteRequest
-from tests.engine.cluster import Cluster
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.single_engine import SingleEngine
 
 SEEDS = range(5)
 

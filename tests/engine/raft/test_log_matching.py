@@ -11,7 +11,7 @@ from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import SnapshotChunk
-from tests.engine.raft.test_validation import append, log
+from tests.support.engine.entries import append, log
 
 TERMS = [terms for size in (1, 2, 3, 6) for terms in combinations_with_replacement((1, 2, 3), size)]
 

@@ -12,8 +12,8 @@ from coord.engine.raft.membership import Membership
 from coord.engine.raft.syncobj import SyncObj
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, CoordError, Unavailable
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
 
 N1, N2, N3, N4, N5 = (NodeName(f"n{i}") for i in range(1, 6))
 CHECK_CHANGE = Membership.check_change
@@ -46,7 +46,7 @@ def test_a_learner_is_promoted_and_can_become_leader() -> None:
     assert all(len(cluster.roster(name).voters) == 4 for name in cluster.members)
 
 
-@needs(only_voters_count=[(Roster, "voters", property(lambda self: frozenset()))])
+@fails_without(only_voters_count=[(Roster, "voters", property(lambda self: frozenset()))])
 def test_every_node_can_be_replaced_one_at_a_time() -> None:
     cluster = Cluster(3)
     for old, new in ((N1, "n6"), (N2, "n7"), (N3, "n8")):
@@ -68,7 +68,7 @@ def count_everybody(self: Membership) -> None:
 REFRESH = Membership._refresh
 
 
-@needs(voters_only=[(Membership, "_refresh", count_everybody)])
+@fails_without(voters_only=[(Membership, "_refresh", count_everybody)])
 def test_a_learner_does_not_count_towards_a_majority() -> None:
     cluster = Cluster(2)
     learn(cluster, N3)
@@ -83,7 +83,7 @@ def test_a_learner_does_not_count_towards_a_majority() -> None:
     assert cluster.status(N3).role is RaftRole.FOLLOWER
 
 
-@needs(catching_up_first=[(Membership, "check_change", never)])
+@fails_without(catching_up_first=[(Membership, "check_change", never)])
 def test_a_learner_without_the_log_does_not_become_a_voter() -> None:
     cluster = Cluster(3)
     cluster.commit(b"a")
@@ -94,7 +94,7 @@ def test_a_learner_without_the_log_does_not_become_a_voter() -> None:
         cluster.set_nodes(leader, cluster.roster(leader).with_voter(N4, b"i"))
 
 
-@needs(one_at_a_time=[(Membership, "check_change", never)])
+@fails_without(one_at_a_time=[(Membership, "check_change", never)])
 def test_voters_are_removed_one_at_a_time() -> None:
     cluster = Cluster(5)
     leader = cluster.wait_for_leader()
@@ -118,7 +118,7 @@ def skip_noop_rule(self: Membership, roster: Roster, **facts: Any) -> CoordError
     return CHECK_CHANGE(self, roster, **(facts | {"noop_index": 0, "matches": matches}))
 
 
-@needs(own_term_first=[(Membership, "check_change", skip_noop_rule)])
+@fails_without(own_term_first=[(Membership, "check_change", skip_noop_rule)])
 def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() -> None:
     """Two concurrent changes: the first leader promotes n5, and the second removes the first. Three
     of five and two of three need not overlap."""
@@ -148,7 +148,7 @@ def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() 
     cluster.run(2.0)
 
 
-@needs(identity=[(Membership, "accepts_reply", lambda *_: True)])
+@fails_without(identity=[(Membership, "accepts_reply", lambda *_: True)])
 def test_a_node_with_an_emptied_disk_does_not_vote_as_its_predecessor() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -170,7 +170,7 @@ def test_a_node_with_an_emptied_disk_does_not_vote_as_its_predecessor() -> None:
     assert b"known to two" in cluster.applied_anywhere
 
 
-@needs(transfer_first=[(Membership, "check_change", never)])
+@fails_without(transfer_first=[(Membership, "check_change", never)])
 def test_a_leader_must_transfer_leadership_before_it_is_removed() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -184,7 +184,7 @@ def test_a_leader_must_transfer_leadership_before_it_is_removed() -> None:
     cluster.commit(b"without it")
 
 
-@needs(keeping_a_majority=[(Membership, "check_change", never)])
+@fails_without(keeping_a_majority=[(Membership, "check_change", never)])
 def test_a_removal_that_would_lose_the_majority_is_refused() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -202,7 +202,7 @@ def campaign_at_once(self: Elections) -> None:
     self._should_campaign = True
 
 
-@needs(
+@fails_without(
     pre_vote=[
         (Elections, "_start_pre_vote", campaign_at_once),
         (Elections, "_has_live_leader", never),
@@ -232,7 +232,7 @@ def test_the_next_leader_continues_an_unfinished_change() -> None:
     cluster.commit(b"with three of four")
 
 
-@needs(
+@fails_without(
     log=[(Membership, "on_append", lambda self, entries: False)],
     snapshot=[(Membership, "command_at", lambda self, index: b"")],
 )
@@ -266,7 +266,7 @@ def keep_all(self: Membership, entries: Any) -> bool:
 ON_APPEND = Membership.on_append
 
 
-@needs(rollback=[(Membership, "on_append", keep_all)])
+@fails_without(rollback=[(Membership, "on_append", keep_all)])
 def test_a_truncated_configuration_is_rolled_back() -> None:
     cluster = Cluster(5)
     cluster.commit(b"a")
@@ -297,7 +297,7 @@ def test_an_observer_replicates_and_never_votes() -> None:
     assert cluster.status(N4).role is RaftRole.FOLLOWER
 
 
-@needs(match_reset=[(SyncObj, "reset_match_index", nothing)])
+@fails_without(match_reset=[(SyncObj, "reset_match_index", nothing)])
 def test_a_learner_gets_the_log_despite_an_ack_from_its_predecessor() -> None:
     """An ack from the earlier node of that name arrives after the new configuration is appended."""
     cluster = Cluster(3)

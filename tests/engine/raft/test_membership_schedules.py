@@ -6,8 +6,8 @@ from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
 from coord.engine.port import RaftRole
 from coord.errors import Conflict, Unavailable
-from tests.engine.cluster import Cluster
-from tests.engine.raft.test_fault_schedules import FaultInjector
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.faults import FaultInjector
 
 SEEDS = range(12)
 ROUNDS = 80

@@ -14,7 +14,7 @@ from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import BrokenInvariant, Conflict, TooMuch
 from coord.store.v1.peer_pb2 import Append, AppendReply, Raft, VoteReply, VoteRequest
 from coord.wire.commands import encode_command
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.single_engine import SingleEngine
 
 LEARNING = initial_roster(["n1", "n2", "n3"]).with_node(Node(name="n4"))
 REPLACED = initial_roster(["n1", "n2", "n3"]).with_node(Node(name="n1"))

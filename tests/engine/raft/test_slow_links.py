@@ -8,8 +8,8 @@ from coord.core.nodes import Node
 from coord.engine.port import RaftRole
 from coord.store.v1.command_pb2 import Command
 from coord.store.v1.peer_pb2 import AppendReply, SnapshotChunk
-from tests.engine.cluster import SETTINGS, Bottleneck, Cluster
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import SETTINGS, Bottleneck, Cluster
+from tests.support.engine.single_engine import SingleEngine
 
 MB = 1_000_000
 

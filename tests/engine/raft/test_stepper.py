@@ -11,9 +11,9 @@ from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
 from coord.wire.commands import encode_command
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without
+from tests.support.engine.single_engine import SingleEngine
 
 N2 = NodeName("n2")
 
@@ -234,7 +234,7 @@ def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
 # ---- a slow follower ----
 
 
-@needs(in_flight_limit=[(Progress, "full", False)])
+@fails_without(in_flight_limit=[(Progress, "full", False)])
 def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
     node = SingleEngine()
     raft_term = node.become_leader()

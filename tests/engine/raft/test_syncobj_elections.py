@@ -9,9 +9,9 @@ from coord.engine.raft.replication import Replicator
 from coord.engine.raft.syncobj import SyncObj
 from coord.engine.storage.journal import Journal
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
+from tests.support.engine.single_engine import SingleEngine
 
 
 def votes(node: SingleEngine, candidate: str, raft_term: int) -> bool:
@@ -20,7 +20,7 @@ def votes(node: SingleEngine, candidate: str, raft_term: int) -> bool:
     return any(message.vote_reply.granted for _, message in ready.outbox)
 
 
-@needs(durable_votes=[(Journal, "setCurrentTerm", nothing)])
+@fails_without(durable_votes=[(Journal, "setCurrentTerm", nothing)])
 def test_d2_a_node_votes_once_in_a_term_even_over_a_power_cut() -> None:
     node = SingleEngine()
     assert votes(node, "n2", 5)
@@ -34,7 +34,7 @@ def campaign_at_once(elections: Elections) -> None:
         core.campaign()
 
 
-@needs(
+@fails_without(
     pre_vote=[(Elections, "before_tick", campaign_at_once)],
     stickiness=[(Elections, "_has_live_leader", lambda _: False)],
 )
@@ -50,7 +50,7 @@ def test_d9_a_link_that_breaks_and_heals_changes_no_leader() -> None:
     assert len(cluster.leaders) == 1
 
 
-@needs(fallback=[(Backoff, "timeout_s", lambda _: 30.0)])
+@fails_without(fallback=[(Backoff, "timeout_s", lambda _: 30.0)])
 def test_d9_a_leader_without_replies_steps_down_before_another_is_elected() -> None:
     node = SingleEngine()
     node.become_leader()
@@ -59,7 +59,9 @@ def test_d9_a_leader_without_replies_steps_down_before_another_is_elected() -> N
     assert node.engine.status().role is RaftRole.FOLLOWER
 
 
-@needs(answer=[(Replicator, "_is_leader", lambda _, peer, raft_term, sequence: raft_term > 5)])
+@fails_without(
+    answer=[(Replicator, "_is_leader", lambda _, peer, raft_term, sequence: raft_term > 5)]
+)
 def test_d9_a_stale_leader_is_sent_the_newer_term() -> None:
     node = SingleEngine()
     votes(node, "n2", 5)
@@ -67,7 +69,7 @@ def test_d9_a_stale_leader_is_sent_the_newer_term() -> None:
     assert (answer.raft_term, answer.append_reply.sequence) == (5, 7)
 
 
-@needs(stepping_down=[(SyncObj, "step_down", nothing)])
+@fails_without(stepping_down=[(SyncObj, "step_down", nothing)])
 def test_d9_a_leader_steps_down_on_a_newer_term() -> None:
     node = SingleEngine()
     raft_term = node.become_leader()
@@ -80,7 +82,7 @@ def count_answers(elections: Elections, peer: NodeName) -> None:
     elections.core.handle_vote(peer)
 
 
-@needs(set_of_voters=[(Elections, "_count_vote", count_answers)])
+@fails_without(set_of_voters=[(Elections, "_count_vote", count_answers)])
 def test_d17_a_duplicate_vote_counts_once() -> None:
     node = SingleEngine(size=5)
     raft_term = node.campaign()

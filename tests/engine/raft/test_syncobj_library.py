@@ -19,9 +19,9 @@ from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
+from tests.support.engine.single_engine import SingleEngine
 
 STOCK = library.SyncObj
 
@@ -40,7 +40,7 @@ def ignore_error(self: Any, kind: object, error: object, trace: object) -> None:
     stepper.current.clock = None
 
 
-@needs(permanent_failure=[(stepper._EngineContext, "__exit__", ignore_error)])
+@fails_without(permanent_failure=[(stepper._EngineContext, "__exit__", ignore_error)])
 def test_d1_after_the_disk_failed_once_the_engine_does_nothing_more() -> None:
     node = SingleEngine(size=1)
     node.step()
@@ -60,7 +60,7 @@ def test_d7_the_largest_command_is_reassembled() -> None:
     cluster.until(lambda: all(one.commands == [command] for one in cluster.members.values()))
 
 
-@needs(stopping=[(stepper._EngineContext, "__exit__", ignore_error)])
+@fails_without(stopping=[(stepper._EngineContext, "__exit__", ignore_error)])
 def test_d8_a_step_that_failed_halfway_is_never_continued() -> None:
     node = SingleEngine(size=1)
     node.step()
@@ -77,7 +77,7 @@ def accept_any_sender(self: Stepper, peer: NodeName, message: peer_pb2.Raft) -> 
     self._inbox.append((peer, message))
 
 
-@needs(members_only=[(Stepper, "receive", accept_any_sender)])
+@fails_without(members_only=[(Stepper, "receive", accept_any_sender)])
 def test_d10_messages_from_unknown_nodes_are_ignored() -> None:
     node = SingleEngine()
     request = peer_pb2.VoteRequest(last_index=9, last_term=4)
@@ -85,7 +85,7 @@ def test_d10_messages_from_unknown_nodes_are_ignored() -> None:
     assert node.engine.status().raft_term == 0
 
 
-@needs(
+@fails_without(
     own_apply=[
         (SyncObj, "_SyncObj__applyLogEntries", STOCK._SyncObj__applyLogEntries),
         (SyncObj, "_SyncObj__doApplyCommand", STOCK._SyncObj__doApplyCommand),
@@ -128,7 +128,7 @@ def settings_with_snapshots(**settings: Any) -> Any:
 LIBRARY_SETTINGS = library.SyncObjConf
 
 
-@needs(
+@fails_without(
     own_snapshots=[
         (SyncObj, "_SyncObj__tryLogCompaction", STOCK._SyncObj__tryLogCompaction),
         (syncobj, "_Stub", LibrarySerializer),
@@ -150,7 +150,7 @@ def let_the_library_forward(self: Replicator, proposals: Sequence[tuple[int, byt
 ADVANCE = Replicator.advance
 
 
-@needs(
+@fails_without(
     own_forwarding=[
         (Replicator, "advance", let_the_library_forward),
         (SyncObj, "_checkCommandsToApply", STOCK._checkCommandsToApply),
@@ -182,7 +182,7 @@ def lose_snapshots(self: Replicator, peer: NodeName, message: dict[str, Any]) ->
 ON_CORE_MESSAGE = Replicator.on_core_message
 
 
-@needs(
+@fails_without(
     own_sending=[
         (SyncObj, "_SyncObj__sendAppendEntries", STOCK._SyncObj__sendAppendEntries),
         (syncobj, "_Stub", Busy),
@@ -210,12 +210,12 @@ def traffic(salt: int) -> list[tuple[str, str, bytes]]:
     return [(str(a), str(b), message.SerializeToString()) for a, b, message in cluster.sent]
 
 
-@needs(stable_hash=[(syncobj._Peer, "__hash__", Node.__hash__)])
+@fails_without(stable_hash=[(syncobj._Peer, "__hash__", Node.__hash__)])
 def test_d22_two_runs_of_one_seed_are_the_same() -> None:
     assert traffic(1) == traffic(2) == traffic(3) == traffic(4)
 
 
-@needs(own_clock=[(stepper._EngineContext, "__enter__", nothing)])
+@fails_without(own_clock=[(stepper._EngineContext, "__enter__", nothing)])
 def test_d23_the_library_sees_no_clock_but_the_engines() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(syncobj, "_library_clock", forbidden)

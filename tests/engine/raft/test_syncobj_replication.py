@@ -21,9 +21,9 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
-from tests.engine.cluster import Cluster
-from tests.engine.safeguards import needs, nothing
-from tests.engine.single_engine import SingleEngine
+from tests.support.engine.cluster import Cluster
+from tests.support.engine.safeguards import fails_without, nothing
+from tests.support.engine.single_engine import SingleEngine
 
 SNAPSHOT = Snapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
 
@@ -47,7 +47,7 @@ def test_a_snapshot_transfer_resumes_at_any_offset() -> None:
     assert sending.chunk(9).data == b""
 
 
-@needs(digest=[(transfer, "is_intact", lambda payload, digest: True)])
+@fails_without(digest=[(transfer, "is_intact", lambda payload, digest: True)])
 def test_d3_a_damaged_snapshot_is_neither_installed_nor_acknowledged() -> None:
     node = SingleEngine()
     ready = node.deliver("n2", 3, snapshot_chunk=chunk(data=b"state after tem"))
@@ -61,7 +61,7 @@ def reset_if_different(journal: Journal, snapshot: Snapshot | None) -> None:
         validation.reset_to_snapshot(journal, snapshot)
 
 
-@needs(reconciling=[(stepper, "reconcile", reset_if_different)])
+@fails_without(reconciling=[(stepper, "reconcile", reset_if_different)])
 def test_d4_entries_after_the_snapshot_survive_a_crash_before_compaction() -> None:
     cluster = Cluster(1)
     cluster.commit(b"a")
@@ -82,7 +82,7 @@ def match_unchecked(log: Log, commit_index: int, append: peer_pb2.Append) -> Log
     return LogMatch(previous, entries, append.commit_index, end)
 
 
-@needs(log_matching=[(validation, "match_append", match_unchecked)])
+@fails_without(log_matching=[(validation, "match_append", match_unchecked)])
 def test_d5_a_repeated_append_truncates_nothing() -> None:
     node = SingleEngine()
     node.append("n2", 1, (1, 0), 1, 1)
@@ -91,7 +91,7 @@ def test_d5_a_repeated_append_truncates_nothing() -> None:
     assert node.engine.status().last_index == 5
 
 
-@needs(log_matching=[(validation, "match_append", match_unchecked)])
+@fails_without(log_matching=[(validation, "match_append", match_unchecked)])
 def test_d5_only_what_was_proven_equal_is_acknowledged_and_committed() -> None:
     node = SingleEngine()
     node.append("n2", 1, (1, 0), 1, 1, 1)
@@ -105,7 +105,7 @@ def acknowledge_as_the_library_does(core: SyncObj, peer: NodeName, index: int) -
     core._SyncObj__onMessageReceived(core.peers[peer], message)
 
 
-@needs(pipelining=[(SyncObj, "handle_ack", acknowledge_as_the_library_does)])
+@fails_without(pipelining=[(SyncObj, "handle_ack", acknowledge_as_the_library_does)])
 def test_d5_entries_in_flight_are_not_resent() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -130,7 +130,7 @@ def ignore_terms(
 ON_APPEND_REPLY = Replicator._on_append_reply
 
 
-@needs(reply_terms=[(Replicator, "_on_append_reply", ignore_terms)])
+@fails_without(reply_terms=[(Replicator, "_on_append_reply", ignore_terms)])
 def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     node = SingleEngine()
     earlier = node.become_leader()
@@ -143,7 +143,7 @@ def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     assert node.engine.status().commit_index == 1
 
 
-@needs(rollback_check=[(validation, "check_rollback", nothing)])
+@fails_without(rollback_check=[(validation, "check_rollback", nothing)])
 def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -158,7 +158,7 @@ def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
         cluster.run(1.0)
 
 
-@needs(rollback_check=[(validation, "check_rollback", nothing)])
+@fails_without(rollback_check=[(validation, "check_rollback", nothing)])
 def test_d12_a_snapshot_does_not_hide_a_disk_that_was_rolled_back() -> None:
     """The leader has compacted its log, so it sends the node a snapshot instead of entries."""
     cluster = Cluster(3, settings=EngineSettings(tail_kept=2, free_bytes_min=0))
@@ -184,7 +184,7 @@ def keep_two(self: Stepper) -> None:
         self._journal.deleteEntriesTo(position)
 
 
-@needs(tail=[(Stepper, "_compact", keep_two)])
+@fails_without(tail=[(Stepper, "_compact", keep_two)])
 def test_d13_a_node_that_missed_little_needs_no_snapshot() -> None:
     cluster = Cluster(3)
     cluster.commit(b"first")
@@ -212,7 +212,7 @@ def trust_leader_commit(
 HANDLE_APPEND = SyncObj.handle_append
 
 
-@needs(own_commit=[(SyncObj, "handle_append", trust_leader_commit)])
+@fails_without(own_commit=[(SyncObj, "handle_append", trust_leader_commit)])
 def test_d14_a_snapshot_chunk_commits_no_local_entries() -> None:
     node = SingleEngine()
     node.append("n2", 1, (1, 0), 1, 1)
@@ -221,7 +221,7 @@ def test_d14_a_snapshot_chunk_commits_no_local_entries() -> None:
     assert node.engine.status().commit_index == 1
 
 
-@needs(newer_only=[(validation, "needs_snapshot", lambda *_: True)])
+@fails_without(newer_only=[(validation, "needs_snapshot", lambda *_: True)])
 def test_d15_a_late_snapshot_rolls_nothing_back() -> None:
     node = SingleEngine()
     assert node.deliver("n2", 3, snapshot_chunk=chunk()).install
@@ -232,7 +232,7 @@ def test_d15_a_late_snapshot_rolls_nothing_back() -> None:
     assert node.engine.status().last_index == 12
 
 
-@needs(volatile_commit=[(Journal, "getRaftCommitIndex", lambda _: 3)])
+@fails_without(volatile_commit=[(Journal, "getRaftCommitIndex", lambda _: 3)])
 def test_d18_after_a_restart_a_node_commits_nothing_alone() -> None:
     node = SingleEngine()
     node.append("n2", 1, (1, 0), 1, 1)
@@ -245,7 +245,7 @@ def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
     return log[min(max(index - 1 - log[0][1], 0), len(log) - 1)]
 
 
-@needs(skipping_terms=[(validation, "last_possible_match", one_back)])
+@fails_without(skipping_terms=[(validation, "last_possible_match", one_back)])
 def test_d20_a_long_divergent_tail_is_repaired_in_a_few_round_trips() -> None:
     cluster = Cluster(3)
     old = cluster.wait_for_leader()

@@ -9,7 +9,7 @@ from coord.engine.storage.identity import Identity, open_identity
 from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
-from tests.engine.storage.rng import SeededRandom
+from tests.support.randomness import SeededRandom
 
 N1 = NodeName("n1")
 

@@ -5,41 +5,16 @@ from contextlib import suppress
 import pytest
 
 from coord.engine.storage import journal as journal_module
-from coord.engine.storage.journal import Entry, Journal
-from coord.engine.storage.segments import PREFIX
+from coord.engine.storage.journal import Journal
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
-from tests.engine.storage.rng import SeededRandom
-
-Content = tuple[list[Entry], int, str | None]
+from tests.support.engine.journals import content, filled, opened, segments
+from tests.support.randomness import SeededRandom
 
 
 @pytest.fixture
 def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal_module, "SEGMENT_BYTES", 300)
-
-
-def opened(disk: MemoryDisk) -> Journal:
-    journal = Journal(disk)
-    journal.open()
-    return journal
-
-
-def segments(disk: MemoryDisk) -> list[str]:
-    return [name for name in disk.names() if name.startswith(PREFIX)]
-
-
-def content(journal: Journal) -> Content:
-    return journal[:], journal.getCurrentTerm(), journal.getVotedForNodeId()
-
-
-def filled(disk: MemoryDisk, *, syncs: int = 5) -> Journal:
-    journal = opened(disk)
-    journal.setCurrentTerm(3, "n2")
-    for index in range(1, syncs + 1):
-        journal.add(b"command %d" % index, index, 3)
-        journal.sync()
-    return journal
 
 
 def test_only_synced_changes_survive() -> None:

@@ -13,7 +13,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import Segment, State, encode_frame, start_record
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk
-from tests.engine.storage.test_journal import content, filled, opened, segments
+from tests.support.engine.journals import content, filled, opened, segments
 
 FIRST, SECOND = Segment(1).name, Segment(2).name
 

@@ -13,8 +13,8 @@ from coord.engine.stored_log import read_log
 from coord.errors import ConfigError, StorageError
 from coord.node.state_check import StateDiverged
 from coord.sim.env.disk import MemoryDisk, PowerLoss
-from tests.engine.storage.rng import SeededRandom
-from tests.engine.storage.test_journal import content, filled, opened, segments
+from tests.support.engine.journals import content, filled, opened, segments
+from tests.support.randomness import SeededRandom
 
 FILLERS = {"cut": lambda size: b"", "zeros": bytes, "garbage": SeededRandom(1).token}
 

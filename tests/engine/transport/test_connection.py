@@ -5,7 +5,7 @@ import pytest
 from coord.engine.transport import peers
 from coord.engine.transport.connection import FRAME_BYTES, UNSENT_BYTES
 from coord.store.v1.peer_pb2 import Envelope, Hello
-from tests.engine.transport.nodes import (
+from tests.support.engine.linked_nodes import (
     N1,
     N3,
     Node,
@@ -18,7 +18,7 @@ from tests.engine.transport.nodes import (
     running,
     until,
 )
-from tests.engine.transport.nodes import N2 as PEER
+from tests.support.engine.linked_nodes import N2 as PEER
 
 
 @pytest.fixture(autouse=True)

@@ -12,19 +12,19 @@ from coord.core.ids import NodeName
 from coord.engine.transport import peers
 from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Append, Envelope, Hello, Raft, Refusal
-from tests.engine.single_engine import SingleEngine
-from tests.engine.transport.nodes import (
+from tests.support.engine.linked_nodes import (
     N1,
     N2,
     Node,
     address_table,
     connect_raw,
+    contexts,
     framed,
     read_until_closed,
     running,
     until,
 )
-from tests.engine.transport.test_peers import contexts
+from tests.support.engine.single_engine import SingleEngine
 
 RESERVED_DESCRIPTORS = 128
 

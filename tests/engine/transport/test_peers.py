@@ -22,13 +22,14 @@ from coord.engine.transport.peers import INBOUND_MAX
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Envelope, Hello
-from tests.engine.transport.nodes import (
+from tests.support.engine.linked_nodes import (
     N1,
     N2,
     N3,
     Node,
     address_table,
     connect_raw,
+    contexts,
     framed,
     pair,
     read_until_closed,
@@ -318,19 +319,6 @@ async def test_a_refused_peer_logs_the_reason_once_however_often_it_dials(
 
 
 # ---- certificates ----
-
-
-def contexts(folder: Path, name: str) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """The server and client TLS contexts of the node `name`."""
-    files = issue(folder, name)
-    called, calling = (
-        ssl.create_default_context(purpose, cafile=str(folder / "ca.crt"))
-        for purpose in (ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH)
-    )
-    called.verify_mode = ssl.CERT_REQUIRED
-    for context in (called, calling):
-        context.load_cert_chain(*files)
-    return called, calling
 
 
 async def test_with_tls_only_nodes_with_their_own_certificate_are_linked(tmp_path: Path) -> None:

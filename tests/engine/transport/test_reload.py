@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from coord.config.tls import Identity
-from tests.engine.transport.nodes import N1, N2, Node, address_table, running, until
-from tests.pki import authority, leaf
+from tests.support.engine.linked_nodes import N1, N2, Node, address_table, running, until
+from tests.support.pki import authority, leaf
 
 OLD, NEW = authority("old"), authority("new")
 

@@ -11,8 +11,8 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import NodeRole
 from coord.engine.port import EngineStatus, PeerStatus
 from coord.store.v1 import peer_pb2
-from tests.server.helpers import refusal
-from tests.server.one_node import OneNode
+from tests.support.server.members import refusal
+from tests.support.server.one_node import OneNode
 
 N4 = NodeName("n4")
 

@@ -7,7 +7,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
-from tests.server.helpers import join, refusal, stop_members
+from tests.support.server.members import join, refusal, stop_members
 
 
 async def test_a_retried_create_makes_one_group(serving: Any) -> None:

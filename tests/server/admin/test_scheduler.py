@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.commands import KeepAppointment
 from coord.server.admin.scheduler import INTERRUPTED_MS
-from tests.server.helpers import join, refusal, stop_members
+from tests.support.server.members import join, refusal, stop_members
 
 HOUR_MS = 3_600_000
 Wait = Callable[[Callable[[], Any]], Awaitable[None]]

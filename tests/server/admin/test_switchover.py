@@ -8,7 +8,7 @@ from coord.core.commands import Open, Release, SetDrain, Transfer
 from coord.core.state import Opening
 from coord.errors import CoordError
 from coord.server.admin.switchover import run_failover, run_switchover
-from tests.server.one_node import OneNode
+from tests.support.server.one_node import OneNode
 
 
 def two_members(slots=1):

@@ -6,12 +6,13 @@ from typing import Any
 import pytest
 
 from coord.api.v1 import types_pb2
-from coord.core.commands import Note, Open, SetPause
-from coord.core.ids import GroupName, MemberId, SessionId
+from coord.core.commands import Note, SetPause
+from coord.core.ids import GroupName
 from coord.core.planning.ranking import Report
-from coord.core.state import FailoverMode, Opening
+from coord.core.state import FailoverMode
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
+from tests.support.server.one_node import join
 
 DAY_MS = 86_400_000
 
@@ -20,16 +21,6 @@ def warnings(node: Any) -> list[str]:
     group = node.state.groups["g"]
     members = members_to_proto(node.state, group, node.facts)
     return group_warnings(node.state, group, members, node.clock.wall_ms())
-
-
-def join(node: Any, name: str, **fields: Any) -> None:
-    opening = Opening(
-        id=SessionId(f"{name}{node.state.applied}".encode().ljust(16)),
-        group=GroupName("g"),
-        member=MemberId(name),
-        **fields,
-    )
-    node.apply(Open(request_id="", opening=opening, at_ms=node.clock.wall_ms()))
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
 from coord.errors import Conflict
 from coord.system import SystemClock
-from tests.server.helpers import join, refusal
+from tests.support.server.members import join, refusal
 
 BOTH = ("a", "b")
 gtid = History.mariadb

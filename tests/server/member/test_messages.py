@@ -18,7 +18,7 @@ from coord.server.member.outbox import Outbox, opened_to_proto
 from coord.server.member.roles import LISTED_SLOTS_MAX, RoleEncoder
 from coord.server.rpc.headers import Headers
 from coord.wire.api import TEXT_MAX, duration_to_proto
-from tests.server.member.test_sessions import Node
+from tests.support.server.sessions import Node
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import pytest
 
 from coord.errors import InvalidArgument, PermissionDenied, TooMuch
 from coord.server.member.registry import StreamRegistry
-from tests.server.member.test_sessions import UNKNOWN, Node, called_by
+from tests.support.server.sessions import UNKNOWN, Node, called_by
 
 ONE, TWO = object(), object()
 A, B, C = (letter * 16 for letter in (b"a", b"b", b"c"))

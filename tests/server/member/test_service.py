@@ -8,7 +8,7 @@ import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
 from coord.server.admin.switchover import run_switchover
-from tests.server.member_stream import SessionClient
+from tests.support.server.member_stream import SessionClient
 
 
 def open_of(group: str, member: str, request_id: str = "r", **fields: Any) -> member_pb2.Open:

@@ -18,7 +18,7 @@ from coord.server.member import unary
 from coord.server.member.registry import StreamRegistry
 from coord.server.member.roles import RoleEncoder
 from coord.server.rpc.headers import Headers
-from tests.server.member.test_sessions import UNKNOWN, Node, called_by
+from tests.support.server.sessions import UNKNOWN, Node, called_by
 
 OPEN = {"group": "g", "member": "a"}
 

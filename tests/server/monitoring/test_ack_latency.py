@@ -6,7 +6,7 @@ from coord.core.commands import Renew
 from coord.core.ids import Handle, SessionId
 from coord.server.monitoring.ack_latency import TIMEOUT_S, AckLatency
 from coord.store.v1 import peer_pb2
-from tests.server.admin.test_warnings import join
+from tests.support.server.one_node import join
 
 
 class NullStream:

@@ -15,8 +15,8 @@ from coord.server import serve
 from coord.server.member.service import BACKLOG_MAX
 from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
-from tests.server.one_node import Clock
-from tests.server.rpc.test_auth import code
+from tests.support.server.calls import code
+from tests.support.server.one_node import Clock
 
 EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
 

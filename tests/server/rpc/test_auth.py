@@ -6,21 +6,16 @@ from typing import Any
 import grpc
 import pytest
 
-from coord.api.v1 import (
-    admin_pb2,
-    admin_pb2_grpc,
-    discovery_pb2,
-    member_pb2,
-    member_pb2_grpc,
-)
+from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, member_pb2, member_pb2_grpc
 from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import TooMuch
 from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
-from tests.server.member_stream import SessionClient
-from tests.server.one_node import OneNode
+from tests.support.server.calls import code
+from tests.support.server.member_stream import SessionClient
+from tests.support.server.one_node import OneNode
 
 ENTRIES = [
     Access(name=name, role=role, groups=groups, token_sha256=token_digest(name))
@@ -40,14 +35,6 @@ def make_authorizer(node: OneNode) -> Authorizer:
 
 def token(name: str) -> dict[str, Any]:
     return {"metadata": (("authorization", f"Bearer {name}"),)}
-
-
-async def code(call: Any) -> grpc.StatusCode:
-    try:
-        await call
-    except grpc.aio.AioRpcError as refused:
-        return refused.code()
-    return grpc.StatusCode.OK
 
 
 class AuthenticatedMember(SessionClient):

@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.commands import Ending, PutGroup, Transfer
 from coord.core.state import Cause
-from tests.server.requests import (
+from tests.support.server.requests import (
     ACCESS,
     CALLS,
     PRIMARY,

@@ -8,6 +8,7 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
+from tests.support.server.calls import rpc_error
 
 
 def info_of(error: grpc.aio.AioRpcError) -> error_details_pb2.ErrorInfo:
@@ -20,16 +21,10 @@ def info_of(error: grpc.aio.AioRpcError) -> error_details_pb2.ErrorInfo:
     return info
 
 
-async def refusal(call: Any) -> grpc.aio.AioRpcError:
-    with pytest.raises(grpc.aio.AioRpcError) as refused:
-        await call
-    return refused.value
-
-
 async def test_an_error_carries_its_reason_and_metadata(serving: Any) -> None:
     async with serving() as env:
         request = discovery_pb2.GetPrimaryRequest(group="nowhere")
-        error = await refusal(env.discovery.GetPrimary(request))
+        error = await rpc_error(env.discovery.GetPrimary(request))
         assert error.code() == grpc.StatusCode.NOT_FOUND
         info = info_of(error)
         assert (info.reason, dict(info.metadata)) == ("NOT_FOUND", {"group": "nowhere"})
@@ -45,7 +40,7 @@ async def test_an_unexpected_exception_is_logged_and_only_a_reference_is_returne
 
         env.node.nodes = broken
         with caplog.at_level(logging.ERROR):
-            error = await refusal(env.admin.GetStatus(admin_pb2.GetStatusRequest()))
+            error = await rpc_error(env.admin.GetStatus(admin_pb2.GetStatusRequest()))
         assert error.code() == grpc.StatusCode.INTERNAL
         assert "secret" not in error.details()
         [record] = [r for r in caplog.records if r.name.startswith("coord.server")]
@@ -65,14 +60,16 @@ async def test_a_malformed_request_is_an_invalid_argument(
 async def test_a_message_above_the_grpc_limit_is_refused(serving: Any) -> None:
     async with serving() as env:
         open_request = member_pb2.Open(group="g", member="m" * 5_000_000)
-        error = await refusal(env.members.Heartbeat(member_pb2.HeartbeatRequest(open=open_request)))
+        error = await rpc_error(
+            env.members.Heartbeat(member_pb2.HeartbeatRequest(open=open_request))
+        )
         assert error.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 async def test_a_stopping_node_names_the_other_endpoints_and_the_leader(serving: Any) -> None:
     async with serving() as env:
         env.node.draining = True
-        error = await refusal(env.admin.ListGroups(admin_pb2.ListGroupsRequest()))
+        error = await rpc_error(env.admin.ListGroups(admin_pb2.ListGroupsRequest()))
         assert error.code() == grpc.StatusCode.UNAVAILABLE
         assert dict(info_of(error).metadata) == {
             "endpoints": "127.0.0.1:7102, 127.0.0.1:7103",
@@ -83,7 +80,7 @@ async def test_a_stopping_node_names_the_other_endpoints_and_the_leader(serving:
 async def test_an_enormous_error_still_fits_into_the_headers(serving: Any) -> None:
     async with serving() as env:
         request = admin_pb2.CreateGroupRequest(name="g", request_id="ä" * 100_000)
-        error = await refusal(env.admin.CreateGroup(request))
+        error = await rpc_error(env.admin.CreateGroup(request))
         assert error.code() == grpc.StatusCode.INVALID_ARGUMENT
         assert info_of(error).metadata["field"] == "request_id"
 

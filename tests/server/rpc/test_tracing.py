@@ -13,8 +13,8 @@ from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import GroupName, LogIndex, MemberId, SlotIndex, Term, WallMs
 from coord.core.state import Cause, Move, Transition
 from coord.server.rpc.tracing import Tracing
-from tests.server.one_node import OneNode
-from tests.server.rpc.test_interceptor import refusal
+from tests.support.server.calls import rpc_error
+from tests.support.server.one_node import OneNode
 
 
 class Collector:
@@ -57,9 +57,9 @@ async def test_each_call_is_a_child_of_the_callers_span(serving: Any, collector:
         trace, parent = "ab" * 16, "cd" * 8
         sent = (("traceparent", f"00-{trace}-{parent}-01"),)
         await env.admin.ListGroups(admin_pb2.ListGroupsRequest(), metadata=sent)
-        await refusal(env.admin.GetGroup(admin_pb2.GetGroupRequest(name="nowhere")))
+        await rpc_error(env.admin.GetGroup(admin_pb2.GetGroupRequest(name="nowhere")))
         collector.node.draining = True
-        await refusal(env.admin.GetStatus(admin_pb2.GetStatusRequest()))
+        await rpc_error(env.admin.GetStatus(admin_pb2.GetStatusRequest()))
     [listed], [refused], [failed] = map(collector.named, ("/ListGroups", "/GetGroup", "/GetStatus"))
     assert f"{listed.context.trace_id:x}" == trace
     assert listed.parent is not None

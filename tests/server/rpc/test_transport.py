@@ -10,7 +10,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.server.rpc.transport import CALLS_PER_CONNECTION, HEADERS_MAX
-from tests.server.rpc.test_auth import code
+from tests.support.server.calls import code
 
 
 async def test_gzip_is_accepted_and_limited_by_its_decompressed_size(serving):

@@ -23,7 +23,15 @@ from coord.wire.fields import is_repeated
 from coord.wire.json import to_json_dict
 from coord.wire.schedule import appointment_to_proto
 from coord.wire.states import decode_state, encode_state
-from tests.server.requests import CALLS, PRIMARY, SLOT, method_of, populated, request_for, send
+from tests.support.server.requests import (
+    CALLS,
+    PRIMARY,
+    SLOT,
+    method_of,
+    populated,
+    request_for,
+    send,
+)
 
 READS = [call for call in CALLS if call.startswith(("Get", "List", "Watch", "Explain", "Check"))]
 INVALID = "INVALID_ARGUMENT"

@@ -15,7 +15,7 @@ import pytest
 from coord.config.certs import issue
 from tools.harness.secure_cluster import SecureCluster
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 MAIN = """
 daemon off;
 master_process off;

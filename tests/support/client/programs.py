@@ -8,7 +8,7 @@ import textwrap
 import time
 from contextlib import suppress
 
-from tests.client.fake_cluster import TIMEOUT_S
+from tests.support.client.fake_cluster import TIMEOUT_S
 
 
 def wait_for(condition, explain=str):

@@ -9,7 +9,9 @@ Change = tuple[Any, str, Any]
 """(object, attribute, replacement)."""
 
 
-def needs(**safeguards: list[Change]) -> Callable[[Callable[[], None]], Callable[..., None]]:
+def fails_without(
+    **safeguards: list[Change],
+) -> Callable[[Callable[[], None]], Callable[..., None]]:
     """Runs the test unchanged, and once with each safeguard removed, where it must fail."""
 
     def decorate(scenario: Callable[[], None]) -> Callable[..., None]:

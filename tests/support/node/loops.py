@@ -2,6 +2,7 @@
 memory, so that a test can drop single messages and delay an fsync."""
 
 import asyncio
+import threading
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import grpc
@@ -144,3 +145,17 @@ async def running():
         cluster.clock.pause()
         cluster.leader, *cluster.followers = sorted(nodes, key=lambda n: not n.coordinator.leading)
         yield cluster
+
+
+def block_fsync(nodes):
+    """Returns the names of the nodes that are waiting, and the event that lets them go on."""
+    blocked, release = set(), threading.Event()
+    for node in nodes:
+
+        def slow_sync(name=node.name, sync=node.engine.sync):
+            blocked.add(name)
+            release.wait()
+            sync()
+
+        node.engine.sync = slow_sync
+    return blocked, release

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import coord
 from coord.client.transport.channel import Tls
-from tests.cluster.nginx import find_nginx, nginx
+from tests.support.cluster.nginx import find_nginx, nginx
 from tools.harness.secure_cluster import SecureCluster
 
 ROUTES = ("token", "certificate", "nginx")

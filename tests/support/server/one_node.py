@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from typing import Any
 
-from coord.core.commands import Barrier, Command, PutGroup, Renew, Taken, Transfer
+from coord.core.commands import Barrier, Command, Open, PutGroup, Renew, Taken, Transfer
 from coord.core.events import (
     Answered,
     Ended,
@@ -20,14 +20,23 @@ from coord.core.events import (
     SlotsChanged,
 )
 from coord.core.fsm.machine import apply
-from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, WallMs
+from coord.core.ids import (
+    GroupName,
+    Handle,
+    LogIndex,
+    MemberId,
+    NodeName,
+    SessionId,
+    SlotIndex,
+    WallMs,
+)
 from coord.core.leases import LeaseClock
 from coord.core.nodes import Roster, initial_roster
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as MemberReport
 from coord.core.planning.view import View
-from coord.core.state import GroupSpec, Outcome, Settings, State
+from coord.core.state import GroupSpec, Opening, Outcome, Settings, State
 from coord.engine.port import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.cluster_clock import ClusterClock
@@ -349,3 +358,13 @@ class OneNode:
 
     def transfer_leadership(self, to: NodeName | None) -> bool:
         return to != NodeName("n3")
+
+
+def join(node: Any, name: str, **fields: Any) -> None:
+    opening = Opening(
+        id=SessionId(f"{name}{node.state.applied}".encode().ljust(16)),
+        group=GroupName("g"),
+        member=MemberId(name),
+        **fields,
+    )
+    node.apply(Open(request_id="", opening=opening, at_ms=node.clock.wall_ms()))

@@ -16,8 +16,8 @@ from coord.core.commands import Open, PutAppointment
 from coord.core.schedule import Appointment
 from coord.core.state import CONFIGURE_LEVEL, Opening
 from coord.server.rpc.auth import Authorizer
-from tests.server.member_stream import TIMEOUT_S
-from tests.server.one_node import OneNode
+from tests.support.server.member_stream import TIMEOUT_S
+from tests.support.server.one_node import OneNode
 
 METHODS = {
     method.name: method

@@ -10,13 +10,7 @@ import grpc.aio
 from google.protobuf.duration_pb2 import Duration
 from google.rpc import error_details_pb2, status_pb2
 
-from coord.api.v1 import (
-    discovery_pb2,
-    discovery_pb2_grpc,
-    member_pb2,
-    member_pb2_grpc,
-    types_pb2,
-)
+from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, member_pb2, member_pb2_grpc, types_pb2
 from coord.core.keys import slot_for
 from coord.errors import AlreadyExists, CoordError, NotFound, Unavailable
 from coord.system import SystemRandomSource

@@ -4,7 +4,9 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 
+from coord.config.certs import issue
 from coord.core.ids import NodeName
 from coord.engine.transport.peers import HelloCheck, PeerLinks
 from coord.net.addresses import split_address
@@ -127,3 +129,16 @@ def framed(envelope: Envelope) -> bytes:
 
 def refusal_in(data: bytes) -> str:
     return Envelope.FromString(data[4:]).refusal.reason
+
+
+def contexts(folder: Path, name: str) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """The server and client TLS contexts of the node `name`."""
+    files = issue(folder, name)
+    called, calling = (
+        ssl.create_default_context(purpose, cafile=str(folder / "ca.crt"))
+        for purpose in (ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH)
+    )
+    called.verify_mode = ssl.CERT_REQUIRED
+    for context in (called, calling):
+        context.load_cert_chain(*files)
+    return called, calling

@@ -8,7 +8,7 @@ import pytest
 
 from coord.core.nodes import RECORDED_LEVEL
 
-RECORDED = Path(__file__).parent / "recorded"
+RECORDED = Path(__file__).parents[2] / "releases/recorded"
 
 
 @dataclass(frozen=True)

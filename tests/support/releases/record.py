@@ -1,6 +1,6 @@
 """Records the current release, so that the next one can be tested against it.
 
-    python -m tests.releases.record        at each release, before anything else is changed
+    python -m tests.support.releases.record    at each release, before anything else is changed
 
 It writes into tests/releases/recorded/COMMIT:
 
@@ -23,8 +23,8 @@ from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster
-from tests.releases.recordings import RECORDED
-from tests.releases.replay import replay_state
+from tests.support.releases.recordings import RECORDED
+from tests.support.releases.replay import replay_state
 
 ROOT = Path(coord.__file__).parent.parent
 EXCLUDED = {"sim", "__pycache__"}
