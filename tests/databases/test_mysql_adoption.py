@@ -79,7 +79,9 @@ def test_a_reclone_keeps_links_mounts_and_disks_and_sets_the_old_data_aside(clus
     assert (logs / "unrelated.log").read_text() == "kept"
     assert list(cluster.dir.glob("disk/.coord/replaced/*/shop/t.ibd"))
     assert list(cluster.dir.glob("logs.coord/replaced/*/bin.000001"))
-    position = "SELECT .gtid_executed" if cluster.database == "mysql" else "SELECT .gtid_binlog_pos"
+    position = (
+        "SELECT @@gtid_executed" if cluster.database == "mysql" else "SELECT @@gtid_binlog_pos"
+    )
     assert b.value(position) == a.value(position)
 
 
