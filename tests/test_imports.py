@@ -1,10 +1,12 @@
-"""No module of coord or tools imports itself, directly or indirectly.
+"""No module of coord or tools imports itself, even indirectly, and the agent keeps its layers.
 
 Imports inside functions and under TYPE_CHECKING count. The import contracts in pyproject.toml
 ignore the latter.
 """
 
 import graphlib
+import tomllib
+from pathlib import Path
 
 import grimp
 import pytest
@@ -19,3 +21,11 @@ def test_there_is_no_import_cycle(package):
         graphlib.TopologicalSorter(imports).prepare()
     except graphlib.CycleError as error:
         pytest.fail("import cycle: " + " <- ".join(error.args[1]))
+
+
+def test_the_agent_keeps_its_layers_also_for_type_checkers():
+    project = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())
+    contracts = {one["id"]: one for one in project["tool"]["importlinter"]["contracts"]}
+    layers = [set(layer.split(" | ")) for layer in contracts["agent-layers"]["layers"]]
+    graph = grimp.build_graph("coord", cache_dir=None)
+    assert not graph.find_illegal_dependencies_for_layers(layers, containers={"coord.agent"})

@@ -14,10 +14,10 @@ import click
 from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
-from coord.agent.config.member import Identity
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import DISCARD, REINIT
+from coord.agent.settings import Identity
 from coord.agent.startup import MissingFile, check_tls_files
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
@@ -25,7 +25,7 @@ from coord.logqueue import stderr
 from coord.terminal import echo, fit, terminal_width
 
 if TYPE_CHECKING:
-    from coord.agent.process.parent_client import Activation
+    from coord.agent.parent_client import Activation
 
 log = logging.getLogger("coord.agent")
 
@@ -83,7 +83,7 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
 
 def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to import. `status` is polled often and must not load it.
-    from coord.agent.process.parent_client import wait_until_active
+    from coord.agent.parent_client import wait_until_active
     from coord.agent.runtime import load_modules, select_watchdog
 
     try:
@@ -105,7 +105,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
 
 
 async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
-    from coord.agent.process.parent_client import ParentClient
+    from coord.agent.parent_client import ParentClient
     from coord.agent.runtime import run_agent
     from coord.limits.fatal_errors import exit_on_fatal_errors
 

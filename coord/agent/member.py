@@ -22,13 +22,14 @@ from coord.agent.actions import (
     Stop,
     Stopped,
 )
-from coord.agent.config.member import About, MemberConfig, Run
+from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
 from coord.agent.failsafe import FailsafeState
 from coord.agent.health.checks import Checks
 from coord.agent.health.condition import Condition
 from coord.agent.pending_settings import PendingSettings, fixed_settings
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient, Handoff
+from coord.agent.settings import About, Run
 from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
 from coord.client import aio, drill, records
 from coord.client.callbacks.sequencer import Callback

@@ -12,16 +12,17 @@ from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb
-from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import CoordError
 from coord.system import SystemClock
 
+DRIVERS_PACKAGE: Final = "coord.agent.drivers"
+
 
 class DriverEntry(NamedTuple):
-    """Where a driver is. Module names are relative to `coord.agent.drivers`."""
+    """Where a driver is. Module names are relative to DRIVERS_PACKAGE."""
 
     module: str
     class_name: str
@@ -39,7 +40,7 @@ DRIVERS: Final[dict[type, DriverEntry]] = {
 def driver_class(database: DatabaseSettings) -> Callable[..., DatabaseDriver]:
     """Imports and returns the driver for these settings."""
     entry = DRIVERS[type(database)]
-    module = import_module(entry.module, __package__)
+    module = import_module(entry.module, DRIVERS_PACKAGE)
     driver: Callable[..., DatabaseDriver] = getattr(module, entry.class_name)
     return driver
 
@@ -58,7 +59,7 @@ async def run_preflight(member: MemberConfig) -> list[Finding]:
     if member.database is None:
         return []
     try:
-        module = import_module(DRIVERS[type(member.database)].preflight_module, __package__)
+        module = import_module(DRIVERS[type(member.database)].preflight_module, DRIVERS_PACKAGE)
         findings: list[Finding] = await module.preflight(member.database)
     except (CoordError, OSError) as error:
         return [Finding(f"the database could not be examined: {error}")]

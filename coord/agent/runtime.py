@@ -16,9 +16,9 @@ from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
 from coord.agent.control_socket import ControlSocket
 from coord.agent.member import ManagedMember
+from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.process.parent_client import ParentClient
 from coord.agent.process.state_lock import lock_state_directory
 from coord.agent.registry import create_driver, driver_class
 from coord.agent.startup import missing_file_error

@@ -5,11 +5,12 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from coord.agent.config.member import Check, CheckKind, Hooks, Identity, MemberConfig, Program
+from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 

@@ -5,8 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb, read_mariadb
-from coord.agent.drivers.mysql.mysql_settings import Mysql, read_mysql
+from coord.agent.drivers.mysql.settings import Mariadb, Mysql, read_mariadb, read_mysql
 from coord.agent.drivers.postgres.settings import Postgres, read_postgres
 from coord.config.tables import Table
 

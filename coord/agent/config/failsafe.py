@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from coord.agent.config.member import Identity, MemberConfig
+from coord.agent.config.member import MemberConfig
+from coord.agent.settings import Identity
 from coord.config.tables import Table
 from coord.net.addresses import parse_listen
 from coord.net.sockets import ALL_INTERFACES

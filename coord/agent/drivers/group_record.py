@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 import grpc.aio
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Record
 from coord.agent.failsafe import FailsafeState
+from coord.agent.settings import Identity
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.discovery import Client
 from coord.client.transport.channel import OPTIONS

@@ -4,9 +4,9 @@ import asyncio
 import json
 
 from coord.agent.actions import RoleChange
-from coord.agent.config.member import Hooks, Program
 from coord.agent.drivers.base import RoleContext
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Hooks, Program
 from coord.errors import Unavailable
 
 SUCCESS_RESULTS = ("exit code 0", "status 200", "status 201", "status 202", "status 204")

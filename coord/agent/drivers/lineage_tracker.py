@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity, lineage
 from coord.agent.drivers.group_record import GroupState, SyncState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
 from coord.agent.drivers.settings import Database, SynchronousMode
+from coord.agent.settings import Identity
 from coord.errors import Conflict, CoordError
 from coord.ports import Clock, MemberMs
 

@@ -8,8 +8,8 @@ import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from coord.agent.config.member import About, Check, CheckKind
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import About, Check, CheckKind
 
 STARTUP_INTERVAL_S = 0.05
 """The check interval until a check first passes, so that a start is not delayed by the configured

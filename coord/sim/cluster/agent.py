@@ -8,11 +8,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
 
-from coord.agent.config.member import Hooks, Identity, MemberConfig, Program, Run
+from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Hooks, Identity, Program, Run
 from coord.client.shared_connection import SharedConnection
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.cluster.member import HEALTH, SimMember

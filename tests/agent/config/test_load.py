@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from coord.agent.config.load import AgentConfig, load, socket_of
-from coord.agent.config.member import About, CheckKind, MemberConfig, Run
+from coord.agent.config.member import MemberConfig
+from coord.agent.settings import About, CheckKind, Run
 from coord.errors import ConfigError
 
 MEMBER = '[member]\ngroup = "payments"\nid = "a"\nendpoints = ["127.0.0.1:7101"]\n'

@@ -7,9 +7,9 @@ import pytest
 from aiohttp import web
 
 from coord.agent.actions import RoleChange
-from coord.agent.config.member import Hooks, Program
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.hooks import HookDriver
+from coord.agent.settings import Hooks, Program
 from coord.errors import Unavailable
 
 CONTEXT = RoleContext(group="payments", member="a", role="primary", term=7)

@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
-from coord.agent.config.member import Check, CheckKind
 from coord.agent.health.checks import Checks
+from coord.agent.settings import Check, CheckKind
 
 
 class NoProcesses:

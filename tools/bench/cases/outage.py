@@ -25,9 +25,9 @@ from typing import Any
 
 import aiohttp
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.group_record import SyncState
 from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.settings import Identity
 from coord.client.transport.channel import Tls
 from coord.errors import CoordError, Unavailable
 from coord.system import SystemClock

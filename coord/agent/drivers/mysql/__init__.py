@@ -2,5 +2,5 @@
 
 Both use semi-synchronous replication, and `driver` has the logic that they share. `mysql` and
 `mariadb` add each server's SQL dialect and GTID format. The `*_server` modules run programs and
-queries, and the `*_settings` modules read the tables of agent.toml.
+queries, and `settings` reads the tables of agent.toml.
 """

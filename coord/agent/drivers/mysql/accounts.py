@@ -3,9 +3,8 @@
 import hashlib
 from typing import Final
 
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import quoted
-from coord.agent.drivers.mysql.settings import ServerSettings
+from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 
 SESSION: Final = ("SET sql_log_bin = 0", "SET NAMES utf8mb4", "SET sql_mode = ''")
 NO_PASSWORD: Final = (

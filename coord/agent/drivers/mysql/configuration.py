@@ -17,9 +17,8 @@ from typing import Final
 
 from coord.agent.drivers.mysql.accounts import account_statements
 from coord.agent.drivers.mysql.layout import LOGS, detect_options
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import PLUGINS, Options, canonical, parse, remove_persisted
-from coord.agent.drivers.mysql.settings import ServerSettings
+from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 from coord.agent.drivers.settings import SynchronousMode
 
 log = logging.getLogger("coord.agent")

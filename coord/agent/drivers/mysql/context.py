@@ -5,13 +5,13 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.group_record import GroupState, SyncState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.mysql.control import Control
 from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
 from coord.ports import Clock
 

@@ -13,7 +13,6 @@ from dataclasses import replace
 from typing import Final
 
 from coord.agent.actions import RoleChange
-from coord.agent.config.member import Identity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
 from coord.agent.drivers.hooks import HookDriver
@@ -30,6 +29,7 @@ from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.failsafe import FailsafeState
+from coord.agent.settings import Identity
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
 from coord.ports import Clock

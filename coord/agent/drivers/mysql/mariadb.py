@@ -10,19 +10,19 @@ import logging
 import re
 from typing import ClassVar, Final
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
 from coord.agent.drivers.mysql.driver import SemisyncDriver
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
+from coord.agent.drivers.mysql.settings import Mariadb
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Identity
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemRandomSource

@@ -10,7 +10,6 @@ import re
 from contextlib import suppress
 from typing import ClassVar, Final
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
@@ -23,7 +22,7 @@ from coord.agent.drivers.mysql.control import (
 )
 from coord.agent.drivers.mysql.driver import SemisyncDriver
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
-from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.settings import Mysql
 from coord.agent.drivers.mysql.state import (
     RELAY_LOG_ERRORS,
     ReplicaStatus,
@@ -31,6 +30,7 @@ from coord.agent.drivers.mysql.state import (
     with_status,
 )
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Identity
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemRandomSource

@@ -25,9 +25,8 @@ from coord.agent.drivers.mysql.layout import (
     log_base,
     log_index,
 )
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import TOOL_TIMEOUT_S, Options, canonical, is_on, quoted
-from coord.agent.drivers.mysql.settings import ServerSettings
+from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 from coord.errors import Unavailable
 
 CANNOT_CONNECT: Final = 2003

@@ -17,9 +17,8 @@ from coord.agent.drivers.mysql.configuration import (
     write_private,
 )
 from coord.agent.drivers.mysql.connections import Connections, error_number, rejected
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import PLUGINS, Options, parse, sql_value
-from coord.agent.drivers.mysql.settings import ServerSettings
+from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")

@@ -1,4 +1,4 @@
-"""What [mariadb] and [mysql] in agent.toml have in common."""
+"""The [mariadb] and [mysql] tables of agent.toml."""
 
 import shutil
 import ssl
@@ -26,6 +26,58 @@ class ServerSettings(Database):
     """Verifies their certificates and host names."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mariadb(ServerSettings):
+    """Selects the MariaDB driver."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mysql(ServerSettings):
+    """Selects the MySQL driver."""
+
+
+def read_mariadb(table: Table, address: str, directory: Path) -> Mariadb:
+    """See `read_database`."""
+    named = table.text("programs")
+    server = find_server("mariadbd", named)
+    client = find_program("mariadb-admin", named or None)
+    if named and client is None:
+        # Earlier releases took the parent of `programs`, so a subdirectory or sbin may be named.
+        parent = Path(named).parent
+        client = find_program("mariadb-admin", f"{parent}:{parent / 'bin'}")
+    if server is None or client is None:
+        table.missing_file(
+            "programs",
+            f"MariaDB 10.5 or newer was not found in {named or 'PATH'}",
+            "install it, or name the directory that contains mariadb-admin",
+        )
+    settings = Mariadb(
+        **_read_server_settings(table, address, directory, server, generates_certificate=False),
+        programs=client.parent if client else Path(),
+    )
+    table.finish()
+    return settings
+
+
+def read_mysql(table: Table, address: str, directory: Path) -> Mysql:
+    """See `read_database`."""
+    named = table.text("programs")
+    server = find_server("mysqld", named) or find_program("mysqld", "/usr/sbin")
+    client = find_program("mysqladmin", named or None)
+    if server is None or client is None:
+        table.missing_file(
+            "programs",
+            "the MySQL server (8.4 or newer) was not found",
+            "for MariaDB, the table is called [mariadb]",
+        )
+    settings = Mysql(
+        **_read_server_settings(table, address, directory, server, generates_certificate=True),
+        programs=client.parent if client else Path(),
+    )
+    table.finish()
+    return settings
+
+
 def find_server(name: str, programs: str) -> Path | None:
     """Packages install the server in sbin or libexec, next to the tools' directory."""
     prefix = Path(programs).parent if programs else Path("/usr")
@@ -43,7 +95,7 @@ def find_program(name: str, directory: Path | str | None) -> Path | None:
     return None
 
 
-def read_server_settings(
+def _read_server_settings(
     table: Table, address: str, directory: Path, server: Path | None, *, generates_certificate: bool
 ) -> dict[str, Any]:
     """Return the arguments of `ServerSettings`, except `programs`. See `read_database`."""

@@ -18,7 +18,6 @@ from functools import partial
 from typing import Final
 
 from coord.agent.actions import RoleChange
-from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
@@ -43,6 +42,7 @@ from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.ports import Clock

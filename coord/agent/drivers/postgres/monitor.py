@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Final
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.group_record import SyncState
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import Session
+from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError
 from coord.ports import Clock

@@ -11,9 +11,9 @@ import pytest
 from coord.agent.config.load import load
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import parse
 from coord.agent.drivers.mysql.preflight import preflight
+from coord.agent.drivers.mysql.settings import Mysql
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import ConfigError, Unavailable
 

@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
-from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.server import NAME, Server
+from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.process.guardian_client import GuardianClient
 from coord.system import SystemClock, SystemRandomSource

@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from coord.agent.config.member import Identity
 from coord.agent.drivers.mysql.configuration import INIT_FILE, PID_FILE
 from coord.agent.drivers.mysql.mysql import MysqlDriver
+from coord.agent.settings import Identity
 from coord.system import SystemClock
 from tests.agent.drivers.mysql.test_configuration import mysql
 
