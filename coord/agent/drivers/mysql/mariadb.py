@@ -33,8 +33,8 @@ SEQUENCE_GAP: Final = 10**9
 """More transactions than a primary can have written since it last recorded its position."""
 UNKNOWN_THREAD: Final = 1094
 VARIABLES: Final = (
-    "SELECT CONCAT(.gtid_binlog_state, ',', .gtid_slave_pos) AS applied, "
-    ".GLOBAL.server_id AS writer, .read_only AS read_only, .rpl_semi_sync_slave_enabled AS acks"
+    "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
+    "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
 )
 
 
@@ -139,7 +139,7 @@ class MariadbControl(Control):
     async def _replay_relay_log(self) -> None:
         await self.execute("STOP SLAVE")
         (status,), (row,) = await self.server.query_each(
-            "SHOW SLAVE STATUS", "SELECT .gtid_slave_pos AS applied", timeout_s=READ_TIMEOUT_S
+            "SHOW SLAVE STATUS", "SELECT @@gtid_slave_pos AS applied", timeout_s=READ_TIMEOUT_S
         )
         file, offset = status["Relay_Log_File"], int(status["Relay_Log_Pos"])
         index = self.server.relay_log_index()
@@ -164,7 +164,7 @@ class MariadbControl(Control):
         next start, so sequence numbers are skipped too: the server refuses a replica whose
         position is in the gap."""
         await self._change_server_id()
-        (row,) = await self.server.query("SELECT .gtid_domain_id AS domain")
+        (row,) = await self.server.query("SELECT @@gtid_domain_id AS domain")
         used = {str(row["domain"]): 0} | _sequence_numbers((await self.read()).applied | recorded)
         for domain, number in used.items():
             await self.execute(

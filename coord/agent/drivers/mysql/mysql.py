@@ -40,10 +40,10 @@ MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"
 UUID_FILE: Final = "auto.cnf"
 """A server that starts without it generates a new UUID."""
 AT_END: Final = "has read all relay log"
-COMMITTING: Final = "SELECT .GLOBAL.gtid_owned AS gtids"
+COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
-    "SELECT .gtid_executed AS applied, .server_uuid AS writer, "
-    "NOT .super_read_only AS writable, .rpl_semi_sync_replica_enabled AS acks"
+    "SELECT @@gtid_executed AS applied, @@server_uuid AS writer, "
+    "NOT @@super_read_only AS writable, @@rpl_semi_sync_replica_enabled AS acks"
 )
 
 

@@ -130,7 +130,7 @@ class Reloader:
         if isinstance(self._settings, Mysql):
             # read_only stays on. Copying it afterwards cannot undo a promotion in between.
             statements.insert(0, "SET GLOBAL super_read_only = OFF")
-            statements.append("SET GLOBAL super_read_only = .GLOBAL.read_only")
+            statements.append("SET GLOBAL super_read_only = @@GLOBAL.read_only")
         await connections.query(socket, *statements, timeout_s=TIMEOUT_S)
 
     async def _set_options(self, old: Options, new: Options) -> Options:
