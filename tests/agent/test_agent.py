@@ -14,12 +14,13 @@ import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from tests.support.agent.guardian import SLOW_TO_STOP
 from tests.support.processes import children
+from tools.polling import eventually
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 
 async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_the_budget(
-    agent_group: Any, until: Any, is_alive: Any
+    agent_group: Any, is_alive: Any
 ) -> None:
     async with agent_group() as agents:
         first = await agents.agent("a", PRIMARY_ONLY + "restarts = 1\n")
@@ -28,7 +29,7 @@ async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_th
         await second.until(role="standby")
 
         os.kill(before["pid"], signal.SIGKILL)
-        again = await until(lambda: _other_pid(first, before["pid"]))
+        again = await eventually(lambda: _other_pid(first, before["pid"]))
         assert again["term"] == before["term"]
         assert again["term_text"] == again["members"][0]["term_text"] == str(again["term"])
 
@@ -46,7 +47,7 @@ async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_th
 
 
 async def test_a_program_behind_a_start_script_gets_its_stop_timeout(
-    agent_group: Any, until: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    agent_group: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also on a Python build without pidfd functions."""
     (tmp_path / "sitecustomize.py").write_text(
@@ -59,7 +60,7 @@ async def test_a_program_behind_a_start_script_gets_its_stop_timeout(
     script = ("sh", "-c", '"$@"; true', "sh", sys.executable, "-ISc", SLOW_TO_STOP, str(marker))
     async with agent_group() as agents:
         agent = await agents.agent("a", PRIMARY_ONLY + 'stop_timeout = "1m"\n', *script)
-        await until(marker.exists)
+        await eventually(marker.exists)
     assert marker.read_text() == "stopped after 1 signal"
     assert "Traceback" not in agent.log()
 
@@ -71,7 +72,7 @@ async def _other_pid(running: Any, pid: int) -> Any:
 
 @pytest.mark.parametrize("alone", [False, True], ids=["replaced", "alone"])
 async def test_the_program_of_a_frozen_agent_is_dead_before_its_lease_expires(
-    agent_group: Any, until: Any, is_alive: Any, alone: bool
+    agent_group: Any, is_alive: Any, alone: bool
 ) -> None:
     async with agent_group("2s") as agents:
         frozen = await agents.agent("a", PRIMARY_ONLY)
@@ -91,13 +92,13 @@ async def test_the_program_of_a_frozen_agent_is_dead_before_its_lease_expires(
 
 
 async def test_the_program_stops_in_time_when_the_cluster_is_unreachable_and_restarts_after(
-    cluster: Any, agent_group: Any, until: Any, is_alive: Any
+    cluster: Any, agent_group: Any, is_alive: Any
 ) -> None:
     async with agent_group("2s") as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
         cluster.stop()
-        await until(lambda: "the lease ran out" in running.log())
+        await eventually(lambda: "the lease ran out" in running.log())
         assert not is_alive(before["pid"])
         assert running.log().index("stopping the program") < running.log().index(
             "the lease ran out"
@@ -107,7 +108,7 @@ async def test_the_program_stops_in_time_when_the_cluster_is_unreachable_and_res
 
 
 async def test_hooks_run_on_each_role_change_and_a_hanging_one_causes_a_step_down(
-    tmp_path: Path, agent_group: Any, until: Any
+    tmp_path: Path, agent_group: Any
 ) -> None:
     notes = tmp_path / "notes"
     write = f"sh -c 'echo $COORD_MEMBER $COORD_ROLE $COORD_TERM $COORD_PRIMARY >> {notes}'"
@@ -117,7 +118,7 @@ async def test_hooks_run_on_each_role_change_and_a_hanging_one_causes_a_step_dow
     hanging = '[hooks]\non_promote = "sleep 1000"\ntimeout = "200ms"\n'
     async with agent_group() as agents:
         slow = await agents.agent("a", hanging, "sleep", "1000")
-        await until(lambda: "on_promote failed" in slow.log())
+        await eventually(lambda: "on_promote failed" in slow.log())
         assert "did not finish within 200 ms" in slow.log()
         good = await agents.agent("b", hooks, "sleep", "1000")
         state = await good.until(role="primary")
@@ -132,7 +133,7 @@ async def test_hooks_run_on_each_role_change_and_a_hanging_one_causes_a_step_dow
         assert ["b", "standby", str(state["term"]), "b"] in calls
 
 
-async def test_two_agents_never_run_the_same_member(agent_group: Any, until: Any) -> None:
+async def test_two_agents_never_run_the_same_member(agent_group: Any) -> None:
     async with agent_group() as agents:
         first = await agents.agent("a", PRIMARY_ONLY)
         await first.until(role="primary")
@@ -142,7 +143,7 @@ async def test_two_agents_never_run_the_same_member(agent_group: Any, until: Any
         assert "another agent (process" in same_folder.log()
 
         elsewhere = await agents.agent("a", PRIMARY_ONLY, folder="elsewhere")
-        await until(lambda: "live elsewhere" in elsewhere.log())
+        await eventually(lambda: "live elsewhere" in elsewhere.log())
         state = await elsewhere.status()
         assert (state["role"], state["program"]) == ("none", "down")
         assert elsewhere.log().count("live elsewhere") == 1
@@ -167,12 +168,12 @@ async def test_status_returns_ocf_exit_codes(agent_group: Any) -> None:
 
 
 async def test_an_agent_without_a_cluster_starts_nothing_and_can_be_stopped(
-    agent_group: Any, until: Any
+    agent_group: Any,
 ) -> None:
     async with agent_group() as agents:
         agents.endpoints = ["127.0.0.1:1"]
         running = await agents.agent("a", "")
-        await until(lambda: "joining" in running.log())
+        await eventually(lambda: "joining" in running.log())
         running.process.terminate()
         assert await running.process.wait() == 0
         assert not agents.book.exists()
@@ -197,7 +198,7 @@ async def test_a_crash_drill_causes_a_failover_although_the_agent_is_restarted(
 
 
 async def test_on_standby_runs_again_when_the_same_primary_returns(
-    agent_group: Any, until: Any, tmp_path: Path
+    agent_group: Any, tmp_path: Path
 ) -> None:
     calls = tmp_path / "calls"
     calls.touch()
@@ -209,9 +210,9 @@ async def test_on_standby_runs_again_when_the_same_primary_returns(
         )
         async with coord.Member(agents.group, "a", endpoints=agents.endpoints):
             standby = await agents.start("b", settings, "--", "sleep", "1000")
-            await until(lambda: calls.read_text().endswith("to:a\n"))
+            await eventually(lambda: calls.read_text().endswith("to:a\n"))
             pid = (await standby.until(role="standby"))["pid"]
         os.kill(pid, signal.SIGKILL)
-        await until(lambda: calls.read_text().endswith("to:\n"))
+        await eventually(lambda: calls.read_text().endswith("to:\n"))
         async with coord.Member(agents.group, "a", endpoints=agents.endpoints):
-            await until(lambda: calls.read_text().endswith("to:a\n"))
+            await eventually(lambda: calls.read_text().endswith("to:a\n"))

@@ -12,16 +12,17 @@ import pytest
 
 from tests.support.agent.group import WRITER
 from tests.support.processes import fill
+from tools.polling import eventually
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 IGNORES_TERM = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)" + WRITER
 
 
-async def primary_and_standby(agents, until):
+async def primary_and_standby(agents):
     first = await agents.agent(
         "a", PRIMARY_ONLY, sys.executable, "-ISc", IGNORES_TERM, str(agents.book)
     )
-    await until(agents.has_output)
+    await eventually(agents.has_output)
     second = await agents.agent("b", PRIMARY_ONLY)
     await second.until(role="standby")
     return first, second
@@ -31,14 +32,14 @@ async def primary_and_standby(agents, until):
     "frozen", [("agent",), ("agent", "guardian"), ("parent", "guardian")], ids="+".join
 )
 async def test_any_one_process_fences_while_the_log_is_blocked(
-    agent_group, until, is_alive, cluster, frozen
+    agent_group, is_alive, cluster, frozen
 ):
     async with agent_group("2s") as agents:
         log = agents.folder / "a" / "log"
         log.parent.mkdir()
         os.mkfifo(log)
         pipe = os.open(log, os.O_RDWR)
-        first, _ = await primary_and_standby(agents, until)
+        first, _ = await primary_and_standby(agents)
         state = await first.until(role="primary") | {"parent": first.process.pid}
         try:
             fill(pipe)
@@ -48,11 +49,11 @@ async def test_any_one_process_fences_while_the_log_is_blocked(
                 cluster.stop()
                 try:
                     async with asyncio.timeout(10):
-                        await until(lambda: not is_alive(state["pid"]))
+                        await eventually(lambda: not is_alive(state["pid"]))
                 finally:
                     cluster.start()
             else:
-                await until(lambda: agents.entries()[-1][0] > state["term"])
+                await eventually(lambda: agents.entries()[-1][0] > state["term"])
                 assert not is_alive(state["pid"])
         finally:
             os.close(pipe)
@@ -63,15 +64,13 @@ async def test_any_one_process_fences_while_the_log_is_blocked(
     agents.check()
 
 
-async def test_a_copy_of_the_state_directory_does_not_affect_the_primary(
-    agent_group, until, is_alive
-):
+async def test_a_copy_of_the_state_directory_does_not_affect_the_primary(agent_group, is_alive):
     async with agent_group() as agents:
         first = await agents.agent("a", PRIMARY_ONLY)
         before = await first.until(role="primary")
         shutil.copytree(first.folder, agents.folder / "c", ignore=shutil.ignore_patterns("*.sock"))
         clone = await agents.agent("c", PRIMARY_ONLY)
-        await until(lambda: _joined(clone))
+        await eventually(lambda: _joined(clone))
         assert is_alive(before["pid"])
         assert (await first.status())["term"] == before["term"]
 
@@ -106,7 +105,7 @@ Witness.guard = slow
 """
 
 
-async def test_a_slow_handoff_does_not_extend_the_lease(agent_group, cluster, until, monkeypatch):
+async def test_a_slow_handoff_does_not_extend_the_lease(agent_group, cluster, monkeypatch):
     async def lease_end_s():
         queried_s = time.monotonic()
         state = await agent.status()
@@ -119,14 +118,14 @@ async def test_a_slow_handoff_does_not_extend_the_lease(agent_group, cluster, un
         state = await agent.until(role="primary")
         cluster.stop()
         try:
-            before_s = await until(lease_end_s)
+            before_s = await eventually(lease_end_s)
             os.kill(state["agent"], signal.SIGKILL)
-            assert await until(lease_end_s) < before_s + 1.5
+            assert await eventually(lease_end_s) < before_s + 1.5
         finally:
             cluster.start()
 
 
-async def test_hooks_that_print_finish_while_the_log_is_blocked(agent_group, until):
+async def test_hooks_that_print_finish_while_the_log_is_blocked(agent_group):
     async with agent_group() as agents:
         log, done, hook = (
             agents.folder / "a" / "log",
@@ -174,7 +173,7 @@ signal.signal(signal.SIGUSR1, lambda *_: asyncio.get_running_loop().call_soon(la
     ["fail_read(MemoryError())", "fail_read(OSError(errno.ENOBUFS, 'full'))", "fail_task()"],
 )
 async def test_an_agent_that_cannot_go_on_is_replaced_and_its_program_keeps_running(
-    agent_group, until, tmp_path, monkeypatch, failure
+    agent_group, tmp_path, monkeypatch, failure
 ):
     async def replaced():
         state = await agent.status()
@@ -188,7 +187,7 @@ async def test_an_agent_that_cannot_go_on_is_replaced_and_its_program_keeps_runn
             before = await agent.until(role="primary")
             os.kill(before["agent"], signal.SIGUSR1)
             async with asyncio.timeout(15):
-                after = await until(replaced)
+                after = await eventually(replaced)
             assert (after["pid"], after["term"]) == (before["pid"], before["term"])
         finally:
             agent.process.kill()

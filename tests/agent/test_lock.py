@@ -12,6 +12,7 @@ import pytest
 import coord
 from tests.support.agent.group import LONG, SHORT, TIMEOUT_S
 from tests.support.agent.guardian import SLOW_TO_STOP
+from tools.polling import eventually
 
 COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
 STUBBORN = "trap '' TERM; setsid sleep 1000 & echo $$ $! $PPID; wait"
@@ -88,7 +89,7 @@ async def test_commands_exclude_each_other(cluster, coordctl, tmp_path):
     assert (tmp_path / "log").read_text().split() == ["start", "end"] * 3
 
 
-async def test_nothing_starts_while_another_member_holds_the_lease(cluster, coordctl, until):
+async def test_nothing_starts_while_another_member_holds_the_lease(cluster, coordctl):
     group = cluster.group(LONG)
     async with (
         coord.Member(group, "holder", endpoints=cluster.endpoints) as holder,
@@ -100,7 +101,7 @@ async def test_nothing_starts_while_another_member_holds_the_lease(cluster, coor
         async def joined():
             return len(await client.members(group)) == 2
 
-        await until(joined)
+        await eventually(joined)
         waiting.terminate()
         assert await finish(waiting) == (128 + signal.SIGTERM, "", "")
         options = ("--no-wait", "--timeout=3s")

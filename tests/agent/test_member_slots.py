@@ -8,9 +8,10 @@ from coord.agent.registry import create_driver
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tests.support.agent.guardian import guarded
+from tools.polling import eventually
 
 
-async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path, cluster, until):
+async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path, cluster):
     config = tmp_path / "agent.toml"
     config.write_text(
         f'[member]\ngroup = "{cluster.group("60s")}"\nid = "a"\nendpoints = {cluster.endpoints}\n'
@@ -24,13 +25,13 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
         agent = ManagedMember(settings, hooks, processes, None, connection=connection, clock=clock)
         running = asyncio.create_task(agent.run(stop))
         try:
-            await until(lambda: agent.status()["role"] == "primary")
+            await eventually(lambda: agent.status()["role"] == "primary")
             before, driver = agent.status(), agent._member._driver
             # As a node of the previous release does in a switchover.
             tracker, owned = driver._tracker, {0: before["term"], 1: 99}
             driver._run_actions(tracker.roles(clock.member_ms(), tracker.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
-            await until(lambda: 1 in tracker._releases)
+            await eventually(lambda: 1 in tracker._releases)
             after = agent.status()
             assert (after["role"], after["slot"], after["pid"]) == ("primary", 0, before["pid"])
         finally:

@@ -30,20 +30,18 @@ async def replaced(running: Any, before: dict[str, Any]) -> dict[str, Any]:
     return after
 
 
-async def test_a_killed_agent_is_replaced_and_the_program_keeps_its_term(
-    agent_group: Any, until: Any
-) -> None:
+async def test_a_killed_agent_is_replaced_and_the_program_keeps_its_term(agent_group: Any) -> None:
     async with agent_group() as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         first, second = before, await replaced(running, before)
         third = await replaced(running, second)
         for after in (second, third):
             assert (after["pid"], after["term"]) == (first["pid"], first["term"])
         # The new agent supervises it: it renews the lease, restarts it after a crash and stops it.
         kill(before["pid"])
-        restarted = await until(lambda: _another(running, before["pid"]))
+        restarted = await eventually(lambda: _another(running, before["pid"]))
         assert restarted["term"] == before["term"]
         running.process.terminate()
         assert await running.process.wait() == 0
@@ -55,13 +53,11 @@ async def _another(running: Any, pid: int) -> dict[str, Any]:
     return state if state.get("pid") not in (None, pid) and state["role"] == "primary" else {}
 
 
-async def test_an_agent_that_was_killed_with_its_spare_is_replaced(
-    agent_group: Any, until: Any
-) -> None:
+async def test_an_agent_that_was_killed_with_its_spare_is_replaced(agent_group: Any) -> None:
     async with agent_group() as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         kill_with_spare(running.process.pid, before["agent"])
         after = await running.until(role="primary", pid=before["pid"], term=before["term"])
         assert after["agent"] != before["agent"]
@@ -83,12 +79,12 @@ def test_a_dead_spare_is_not_used() -> None:
 
 
 async def test_the_program_is_dead_by_the_end_of_the_lease_if_no_agent_can_start(
-    agent_group: Any, until: Any, is_alive: Any
+    agent_group: Any, is_alive: Any
 ) -> None:
     async with agent_group("2s") as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         other = await agents.agent("b", PRIMARY_ONLY)
         await other.until(role="standby")
         (running.folder / "agent.toml").write_text("nonsense")
@@ -100,14 +96,14 @@ async def test_the_program_is_dead_by_the_end_of_the_lease_if_no_agent_can_start
 
 
 async def test_the_program_is_restarted_after_its_guardian_was_killed(
-    agent_group: Any, until: Any, is_alive: Any
+    agent_group: Any, is_alive: Any
 ) -> None:
     async with agent_group() as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         kill(before["guardian"])
-        after = await until(lambda: _another(running, before["pid"]))
+        after = await eventually(lambda: _another(running, before["pid"]))
         assert (after["term"], after["agent"]) == (before["term"], before["agent"])
         assert not is_alive(before["pid"])
     agents.check()
@@ -119,21 +115,21 @@ async def test_the_program_is_restarted_after_its_guardian_was_killed(
     ids="+".join,
 )
 async def test_killing_several_processes_at_once_never_leaves_two_programs(
-    agent_group: Any, is_alive: Any, until: Any, killed: tuple[str, ...]
+    agent_group: Any, is_alive: Any, killed: tuple[str, ...]
 ) -> None:
     async with agent_group("2s") as agents:
         running = await agents.agent("a", PRIMARY_ONLY)
         before = await running.until(role="primary")
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         other = await agents.agent("b", PRIMARY_ONLY)
         await other.until(role="standby")
         before["parent"] = running.process.pid
         kill(*(before[name] for name in killed))
-        await until(lambda: not is_alive(before["pid"]))
+        await eventually(lambda: not is_alive(before["pid"]))
 
         async def served() -> bool:
             roles = [(await one.status()).get("role") for one in (running, other)]
             return "primary" in roles
 
-        await until(served)
+        await eventually(served)
     agents.check()

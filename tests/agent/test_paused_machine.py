@@ -12,6 +12,7 @@ import pytest
 
 from coord.daemon.local import spawn
 from tests.support.agent.group import WRITER
+from tools.polling import eventually
 
 pytestmark = pytest.mark.needs("namespaces")
 
@@ -64,18 +65,18 @@ def pause(agents):
         rtc.write("1800003600\n")
 
 
-async def test_the_work_of_an_sdk_member_is_cancelled(agent_group, until):
+async def test_the_work_of_an_sdk_member_is_cancelled(agent_group):
     async with agent_group() as agents:
         member = await start_guest(agents, "-c", SDK_MEMBER, agents.group)
-        await until(lambda: "working" in member.log())
+        await eventually(lambda: "working" in member.log())
         pause(agents)
         async with asyncio.timeout(NOTICED_S):
-            await until(lambda: "stopped" in member.log())
-            await until(lambda: "this machine was paused" in member.log())
+            await eventually(lambda: "stopped" in member.log())
+            await eventually(lambda: "this machine was paused" in member.log())
 
 
 @pytest.mark.parametrize("frozen", ["agent", "guardian"])
-async def test_agent_and_guardian_each_kill_the_program(agent_group, until, is_alive, frozen):
+async def test_agent_and_guardian_each_kill_the_program(agent_group, is_alive, frozen):
     async with agent_group() as agents:
         config = agents.folder / "agent.toml"
         config.write_text(
@@ -88,13 +89,13 @@ async def test_agent_and_guardian_each_kill_the_program(agent_group, until, is_a
             *("-m", "coord.agent.main", "--config", str(config), "--"),
             *(sys.executable, "-ISc", program, str(agents.book)),
         )
-        await until(agents.has_output)
+        await eventually(agents.has_output)
         state = await agent.until(role="primary", host_clock="rtc")
         os.kill(state[frozen], signal.SIGSTOP)
         try:
             pause(agents)
             async with asyncio.timeout(NOTICED_S):
-                await until(lambda: not is_alive(state["pid"]))
+                await eventually(lambda: not is_alive(state["pid"]))
         finally:
             with suppress(ProcessLookupError):
                 os.kill(state[frozen], signal.SIGCONT)

@@ -45,9 +45,7 @@ async def streams(endpoint: str) -> int:
         return int((await eventually(report)).streams)
 
 
-async def test_a_failing_member_does_not_affect_the_others(
-    agent_group: Any, cluster: Any, until: Any
-) -> None:
+async def test_a_failing_member_does_not_affect_the_others(agent_group: Any, cluster: Any) -> None:
     async with agent_group() as agents:
         groups = [agents.group, cluster.group("60s"), cluster.group("60s")]
         members = "".join(MEMBER.format(group=group, id="a") for group in (*groups, "nowhere"))
@@ -58,7 +56,7 @@ async def test_a_failing_member_does_not_affect_the_others(
             actual = tuple(one["role"] for one in state.get("members", ()))
             return state if actual == (*wanted, "none") else {}
 
-        before = await until(lambda: roles("primary", "primary", "primary"))
+        before = await eventually(lambda: roles("primary", "primary", "primary"))
         assert len(connections(before["agent"])) == 1
         crashing, unguarded, unaffected, lost = before["members"]
         assert "nowhere" in lost["trouble"]
@@ -85,7 +83,7 @@ async def test_a_failing_member_does_not_affect_the_others(
 
 
 async def test_a_drill_affects_only_its_target_member(
-    agent_group: Any, cluster: Any, until: Any, is_alive: Any
+    agent_group: Any, cluster: Any, is_alive: Any
 ) -> None:
     async with agent_group() as agents:
         groups = [cluster.group("2s"), agents.group, cluster.group("60s")]
@@ -105,7 +103,7 @@ async def test_a_drill_affects_only_its_target_member(
                 members = (await running.status()).get("members", [])
                 return next((m for m in members if (m["group"], m["role"]) == (group, role)), {})
 
-            found: dict[str, Any] = await until(find)
+            found: dict[str, Any] = await eventually(find)
             return found
 
         here, there = await start("a", "primary"), await start("b", "standby")
@@ -131,7 +129,7 @@ async def exit_code(running: Any, *arguments: str) -> int:
 
 
 async def test_a_reload_reads_the_file_again_and_keeps_the_programs_running(
-    agent_group: Any, until: Any
+    agent_group: Any,
 ) -> None:
     async with agent_group() as agents:
         first = '[agent]\nstate = "state"\n' + MEMBER.format(group=agents.group, id="a")
@@ -145,7 +143,7 @@ async def test_a_reload_reads_the_file_again_and_keeps_the_programs_running(
 
         config.write_text(first + MEMBER.format(group=agents.group, id="b"))
         assert await exit_code(running, "reload") == 0
-        after = (await until(lambda: _both(running)))["members"]
+        after = (await eventually(lambda: _both(running)))["members"]
         assert (after[0]["pid"], after[0]["term"]) == (before["pid"], before["term"])
 
         # A member that was removed from the file stops, and the other one is promoted.

@@ -9,6 +9,7 @@ import coord
 from coord.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from coord.system import SystemClock
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.waiting import until
 
 
 class Recorder:
@@ -57,7 +58,7 @@ async def test_the_first_member_becomes_primary_and_confirms_it_at_once() -> Non
         assert member.term() == grant.term == 1
         assert recorder.events == [("promoted", 1)]
         (session,) = cluster.sessions.values()
-        await cluster.until(lambda: session.taken == {0: 1})
+        await until(lambda: session.taken == {0: 1})
         assert session.sequence == 2  # without waiting for the next heartbeat
 
 
@@ -142,7 +143,7 @@ async def test_the_primary_survives_the_loss_of_its_node() -> None:
         await member.until_primary()
         first = serving_node(cluster, "a")
         await next(node for node in cluster.nodes if node.name == first).stop()
-        await cluster.until(lambda: serving_node(cluster, "a") != first)
+        await until(lambda: serving_node(cluster, "a") != first)
         assert member.is_primary()
         assert recorder.events == [("promoted", 1)]
 
@@ -153,11 +154,11 @@ async def test_the_primary_survives_a_leaderless_period() -> None:
         await member.until_primary()
         cluster.leaderless = True
         sent = cluster.count("beats")
-        await cluster.until(lambda: cluster.count("beats") > sent + 10)
+        await until(lambda: cluster.count("beats") > sent + 10)
         assert member.is_primary()
         cluster.leaderless = False
         sent = cluster.count("beats")
-        await cluster.until(lambda: cluster.count("beats") > sent + 2)
+        await until(lambda: cluster.count("beats") > sent + 2)
         assert recorder.events == [("promoted", 1)]
 
 
@@ -172,7 +173,7 @@ async def test_an_unresponsive_node_is_replaced_before_the_lease_is_at_risk() ->
         frozen.unresponsive = True
         (session,) = cluster.sessions.values()
         before = session.sequence
-        await cluster.until(lambda: session.sequence > before + 5)
+        await until(lambda: session.sequence > before + 5)
         assert serving_node(cluster, "a") != frozen.name
         assert not warned
         assert recorder.events == [("promoted", 1)]
@@ -183,7 +184,7 @@ async def test_a_member_follows_a_redirect() -> None:
         await member.until_primary()
         leaving = next(node for node in cluster.nodes if node.name == serving_node(cluster, "a"))
         cluster.redirect(leaving)
-        await cluster.until(lambda: serving_node(cluster, "a") != leaving.name)
+        await until(lambda: serving_node(cluster, "a") != leaving.name)
         assert member.is_primary()
 
 
@@ -199,11 +200,11 @@ async def test_a_partitioned_primary_steps_down_and_rejoins() -> None:
         await member.until_primary()
         for node in cluster.nodes:
             node.unresponsive = True
-        await cluster.until(lambda: len(recorder.events) == 2)
+        await until(lambda: len(recorder.events) == 2)
         assert not member.is_primary()
         assert "lease ran out" in recorder.why
         assert warned
-        await cluster.until(lambda: not cluster.sessions)  # the coordinator has noticed, too
+        await until(lambda: not cluster.sessions)  # the coordinator has noticed, too
         for node in cluster.nodes:
             node.unresponsive = False
         grant = await member.until_primary()
@@ -227,10 +228,10 @@ async def test_a_slot_is_released_when_the_work_has_stopped_and_not_before() -> 
         await stopping.wait()
         assert not member.is_primary()
         sent = cluster.count("beats")
-        await cluster.until(lambda: cluster.count("beats") > sent + 2)
+        await until(lambda: cluster.count("beats") > sent + 2)
         assert cluster.count("released") == 0
         may_stop.set()
-        await cluster.until(lambda: cluster.count("released"))
+        await until(lambda: cluster.count("released"))
 
 
 async def test_a_member_that_cannot_start_its_work_steps_down() -> None:
@@ -267,7 +268,7 @@ async def test_demotion_cancels_a_running_on_promote() -> None:
             on_demote=lambda grant: events.append("stopped"),
         ) as member,
     ):
-        await cluster.until(lambda: events)
+        await until(lambda: events)
         await member.step_down()
         assert events[:3] == ["starting", "cancelled", "stopped"]
 
@@ -308,7 +309,7 @@ async def test_a_pause_before_on_promote_skips_the_expired_term() -> None:
             "payments", "a", endpoints=cluster.endpoints, on_promote=freeze, clock=clock
         ) as member,
     ):
-        await cluster.until(lambda: len(member.terms()) == 2)
+        await until(lambda: len(member.terms()) == 2)
         assert sorted(promoted_terms) == [1, 3, 4]
 
 
@@ -317,7 +318,7 @@ async def test_a_session_that_was_ended_is_replaced() -> None:
     async with FakeCluster() as cluster, recorder.member(cluster) as member:
         await member.until_primary()
         cluster.end(next(iter(cluster.sessions)), "expired")
-        await cluster.until(lambda: len(cluster.opened) == 2)
+        await until(lambda: len(cluster.opened) == 2)
         await member.until_primary()
         assert recorder.events == [("promoted", 1), ("demoted", 1), ("promoted", 2)]
 
@@ -362,7 +363,7 @@ async def test_a_change_of_health_does_not_wait_for_the_next_heartbeat() -> None
     async with FakeCluster(heartbeat_ms=3000) as cluster, Recorder().member(cluster) as member:
         await member.until_primary()
         member.report("failed", detail="the disk is full", progress=17)
-        await cluster.until(lambda: cluster.received[-1][2].beats[0].progress == 17)
+        await until(lambda: cluster.received[-1][2].beats[0].progress == 17)
         with pytest.raises(InvalidArgument, match="healthy, degraded, failed"):
             member.report("splendid")
 
@@ -374,7 +375,7 @@ async def test_a_standby_knows_the_primary() -> None:
         Recorder().member(cluster, "b") as standby,
     ):
         await first.until_primary()
-        await cluster.until(lambda: standby.primary())
+        await until(lambda: standby.primary())
         assert standby.primary() == coord.Primary("a", "10.0.0.1:9001", 1)
 
 
@@ -383,6 +384,6 @@ async def test_stepping_down_from_one_slot_keeps_the_others() -> None:
         FakeCluster(slots=4) as cluster,
         Recorder().member(cluster, "a") as first,
     ):
-        await cluster.until(lambda: len(first.terms()) == 4)
+        await until(lambda: len(first.terms()) == 4)
         await first.step_down(2)
         assert first.is_primary(1)

@@ -11,6 +11,7 @@ from coord.client.callbacks import overdue
 from coord.client.records import HEALTH
 from coord.errors import InvalidArgument, Unavailable
 from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.waiting import until
 
 
 class UnusualError(BaseException):
@@ -51,10 +52,10 @@ async def test_a_member_survives_any_exception_in_any_callback(kind, error, capl
         ) as member,
     ):
         member.set_update_callback(raising(kind, error, updates))
-        await cluster.until(lambda: min(len(promotions), len(demotions), len(updates)) >= 2)
+        await until(lambda: min(len(promotions), len(demotions), len(updates)) >= 2)
         assert len(cluster.opened) == 1
         for name in ("on_promote", "on_demote", "the update callback"):
-            await cluster.until(
+            await until(
                 lambda name=name: any(
                     line.startswith(name) and line.endswith("failed") for line in caplog.messages
                 )
@@ -70,7 +71,7 @@ async def test_a_failing_at_risk_callback_does_not_prevent_the_demotion():
     ):
         await member.until_primary()
         cluster.leaderless = True
-        await cluster.until(lambda: demotions)
+        await until(lambda: demotions)
         assert warnings
         cluster.leaderless = False
 
@@ -110,7 +111,7 @@ async def test_failed_promotions_back_off_and_are_reported():
             (beat.health, beat.detail) for beat in beats
         }
         (session,) = cluster.sessions.values()
-        await cluster.until(lambda: session.health == HEALTH["healthy"])
+        await until(lambda: session.health == HEALTH["healthy"])
 
 
 async def test_a_failing_slot_does_not_disturb_the_others():
@@ -127,7 +128,7 @@ async def test_a_failing_slot_does_not_disturb_the_others():
     ):
         first = await member.until_primary(0)
         (session,) = cluster.sessions.values()
-        await cluster.until(lambda: len(failures) >= 3 and session.health == HEALTH["degraded"])
+        await until(lambda: len(failures) >= 3 and session.health == HEALTH["degraded"])
         assert member.terms() == {0: first.term}
 
 
@@ -190,11 +191,11 @@ async def test_a_callback_may_step_down_or_close_its_own_member(callback, method
         cluster.release_timeout_ms = 2000 * TIMEOUT_S
         member = member_of(cluster, **{callback: call_own_member})
         async with member:
-            await cluster.until(lambda: cluster.terms)
+            await until(lambda: cluster.terms)
             if callback == "on_demote":
                 await member.until_primary()
                 cluster.request_release()
-            await cluster.until(
+            await until(
                 lambda: cluster.terms > 1 if method == "step_down" else not cluster.sessions
             )
         assert not cluster.sessions
@@ -210,8 +211,8 @@ async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog
 
     async with FakeCluster(nodes=1) as cluster, member_of(cluster, on_promote=hang) as member:
         member.set_update_callback(hang)
-        await cluster.until(lambda: caplog.text.count("is still running after") == 2)
-        await cluster.until(lambda: cluster.count("beats") > 4)
+        await until(lambda: caplog.text.count("is still running after") == 2)
+        await until(lambda: cluster.count("beats") > 4)
         assert member.is_primary()
         assert len(calls) == 2
 
@@ -231,9 +232,9 @@ async def test_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
         async with member_of(cluster, on_demote=hang_once) as member:
             first = await member.until_primary()
             cluster.leaderless = True
-            await cluster.until(lambda: demotions)
+            await until(lambda: demotions)
             cluster.leaderless = False
-            await cluster.until(lambda: (member.term() or 0) > first.term)
+            await until(lambda: (member.term() or 0) > first.term)
 
 
 # ---- start and close ----
@@ -257,7 +258,7 @@ async def test_close_ends_a_pending_start():
         cluster.leaderless = True
         member = member_of(cluster)
         starting = asyncio.create_task(member.start())
-        await cluster.until(lambda: cluster.count("open"))
+        await until(lambda: cluster.count("open"))
         await member.close()
         with pytest.raises(Unavailable, match="was closed"):
             await starting

@@ -11,6 +11,7 @@ from coord.client.transport.channel import error_of
 from coord.core.keys import slot_for
 from coord.errors import NotFound, Unavailable
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.waiting import until
 
 
 def member(cluster: FakeCluster, name: str) -> coord.Member:
@@ -24,7 +25,7 @@ async def test_it_finds_the_primary_of_a_slot_and_of_a_key() -> None:
     ):
         assert await client.primary("payments") is None
         async with member(cluster, "a") as first:
-            await cluster.until(lambda: len(first.terms()) == 4)
+            await until(lambda: len(first.terms()) == 4)
             assert await client.primary("payments") == coord.Primary("a", "a:9000", 1)
             found = await client.primary("payments", key="account-17")
             assert found is not None

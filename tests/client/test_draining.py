@@ -18,7 +18,8 @@ import coord
 import coord.testing
 from coord.errors import InvalidArgument
 from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
-from tests.support.client.programs import wait_for
+from tests.support.waiting import until
+from tools.polling import wait_for
 
 
 class Job:
@@ -53,12 +54,6 @@ def job(tmp_path):
     job = Job(tmp_path)
     yield job
     job.end()
-
-
-async def until(condition):
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.002)
 
 
 async def forever():

@@ -7,6 +7,7 @@ from coord.client.runner import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.client.trackers import S1, only, standby
+from tests.support.waiting import until
 
 SLOTS = 5_000
 
@@ -52,7 +53,7 @@ async def test_releases_are_batched_and_do_not_overflow_the_stream() -> None:
         started = time.monotonic()
         for slot in range(SLOTS):
             cluster.request_release(slot)
-        await cluster.until(lambda: not cluster.owners)
+        await until(lambda: not cluster.owners)
         messages = [message for _, kind, message in cluster.received if kind == "released"]
         assert sum(len(message.slot_terms) for message in messages) >= SLOTS
         intervals = 1 + (time.monotonic() - started) * 1000 / (

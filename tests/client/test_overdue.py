@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from coord.client.callbacks import processes
-from tests.support.client.programs import Programs, wait_for
+from tests.support.client.programs import Programs
+from tools.polling import wait_for
 
 PRELUDE = """
 import asyncio, contextlib, multiprocessing, os, signal, subprocess, sys, threading, time

@@ -9,6 +9,7 @@ import coord
 from coord.errors import CoordError, InvalidArgument, NotFound
 from coord.system import SystemRandomSource
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.waiting import until
 
 NAMES = [f"m{number}" for number in range(20)]
 
@@ -36,10 +37,10 @@ def test_twenty_members_heartbeat_in_few_messages() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             members = await join_all(coord.SharedConnection(endpoints=cluster.endpoints), stack)
-            await cluster.until(lambda: all(one.lease_left_ms() for one in members.values()))
+            await until(lambda: all(one.lease_left_ms() for one in members.values()))
             assert sum(one.is_primary() for one in members.values()) == 1
             cluster.received.clear()
-            await cluster.until(lambda: cluster.count("beats") >= 30)
+            await until(lambda: cluster.count("beats") >= 30)
             sizes = [len(message.beats) for _, kind, message in cluster.received if kind == "beats"]
             assert sum(sizes) / len(sizes) > 1.5
             assert len({id(shared) for shared in cluster.streams.values()}) == 1
@@ -54,7 +55,7 @@ def test_members_that_joined_one_by_one_are_aligned() -> None:
             for name in NAMES:
                 await stack.enter_async_context(connection.member("payments", name))
                 await asyncio.sleep(0.007)
-            await cluster.until(
+            await until(
                 lambda: (
                     cluster.received[-1][1] == "beats"
                     and len(cluster.received[-1][2].beats) >= len(NAMES) // 2
@@ -72,7 +73,7 @@ def test_all_members_move_to_another_node_together() -> None:
             sessions = set(cluster.sessions)
             await cluster.nodes[0].stop()
             cluster.received.clear()
-            await cluster.until(
+            await until(
                 lambda: (
                     {
                         heartbeat.session_id
@@ -92,7 +93,7 @@ def test_all_members_move_to_another_node_together() -> None:
                 seen |= new
                 arrivals += bool(new)
             assert arrivals <= len(NAMES) // 2
-            await cluster.until(lambda: all(one.lease_left_ms() for one in members.values()))
+            await until(lambda: all(one.lease_left_ms() for one in members.values()))
 
     run(scenario)
 
@@ -110,7 +111,7 @@ def test_only_a_rejection_splits_the_shared_stream() -> None:
                 cluster.received.clear()
                 cluster.streams.clear()
                 # On a busy machine, some members briefly hedge on a stream of their own.
-                await cluster.until(
+                await until(
                     lambda: (
                         len(cluster.streams) == len(NAMES)
                         and len(set(cluster.streams.values())) == expected
@@ -153,7 +154,7 @@ def test_a_slow_connection_queues_only_the_newest_heartbeats() -> None:
 
             shared.stream._call.write = slow
             sent = {session: one.sequence for session, one in cluster.sessions.items()}
-            await cluster.until(
+            await until(
                 lambda: (
                     len(shared._heartbeats) == len(NAMES)
                     and all(
@@ -165,6 +166,6 @@ def test_a_slow_connection_queues_only_the_newest_heartbeats() -> None:
             assert shared.stream._unsent.qsize() <= 2
             unblocked.set()
             cluster.received.clear()
-            await cluster.until(lambda: cluster.count("beats") > 5)
+            await until(lambda: cluster.count("beats") > 5)
 
     run(scenario)

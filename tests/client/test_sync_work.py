@@ -13,7 +13,8 @@ import pytest
 import coord
 from coord.errors import InvalidArgument, Unavailable
 from tests.support.client.fake_cluster import TIMEOUT_S
-from tests.support.client.programs import Programs, wait_for
+from tests.support.client.programs import Programs
+from tools.polling import wait_for
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ import pytest
 import coord
 from coord.errors import InvalidArgument
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.waiting import until
 
 
 class Job:
@@ -34,7 +35,7 @@ def member_of(cluster, **options):
 
 async def heartbeats(cluster):
     sent = cluster.count("beats")
-    await cluster.until(lambda: cluster.count("beats") > sent + 2)
+    await until(lambda: cluster.count("beats") > sent + 2)
 
 
 async def test_a_switchover_waits_for_the_work_which_restarts_on_promotion():
@@ -42,13 +43,13 @@ async def test_a_switchover_waits_for_the_work_which_restarts_on_promotion():
     async with FakeCluster(nodes=1) as cluster:
         async with member_of(cluster, on_demote=demotions.append) as member:
             running = asyncio.create_task(member.run_while_primary(job))
-            await cluster.until(lambda: job.started)
+            await until(lambda: job.started)
             job.may_end.clear()
             cluster.request_release()
             await heartbeats(cluster)
             assert (job.cancelled, demotions, cluster.count("released")) == ([1], [], 0)
             job.may_end.set()
-            await cluster.until(lambda: job.started == [1, 2])
+            await until(lambda: job.started == [1, 2])
         assert job.ended == [1, 2]
         assert await running is None
 
@@ -57,12 +58,12 @@ async def test_the_work_stops_before_the_lease_ends_and_resumes_if_it_is_renewed
     job = Job()
     async with FakeCluster(nodes=1, lease_ms=3000) as cluster, member_of(cluster) as member:
         running = asyncio.create_task(member.run_while_primary(job, stop_margin_ms=1500))
-        await cluster.until(lambda: job.started)
+        await until(lambda: job.started)
         cluster.leaderless = True
-        await cluster.until(lambda: job.ended)
+        await until(lambda: job.ended)
         assert 0 < member.lease_left_ms() <= 1500
         cluster.leaderless = False
-        await cluster.until(lambda: job.started == [1, 1])
+        await until(lambda: job.started == [1, 1])
     await running
 
 
@@ -77,9 +78,9 @@ async def test_work_that_swallows_a_cancellation_is_cancelled_again_when_the_lea
 
     async with FakeCluster(nodes=1, lease_ms=2000) as cluster, member_of(cluster) as member:
         running = asyncio.create_task(member.run_while_primary(work))
-        await cluster.until(lambda: job.started)
+        await until(lambda: job.started)
         cluster.leaderless = True
-        await cluster.until(lambda: len(job.ended) == 2)
+        await until(lambda: len(job.ended) == 2)
         assert primary_when_cancelled == [True]
         assert not member.is_primary()
         running.cancel()
@@ -97,11 +98,11 @@ async def test_work_that_raises_steps_down_and_work_that_returns_keeps_the_slot(
 
     async with FakeCluster(nodes=1) as cluster, member_of(cluster) as member:
         running = asyncio.create_task(member.run_while_primary(work))
-        await cluster.until(lambda: len(terms) == 2)
+        await until(lambda: len(terms) == 2)
         await heartbeats(cluster)
         assert (terms, member.term()) == ([1, 2], 2)
         await member.step_down()
-        await cluster.until(lambda: terms == [1, 2, 3])
+        await until(lambda: terms == [1, 2, 3])
     await running
 
 
@@ -109,7 +110,7 @@ async def test_a_cancelled_call_waits_for_the_work_and_so_does_the_slot():
     job = Job()
     async with FakeCluster(nodes=1) as cluster, member_of(cluster) as member:
         running = asyncio.create_task(member.run_while_primary(job))
-        await cluster.until(lambda: job.started)
+        await until(lambda: job.started)
         job.may_end.clear()
         running.cancel()
         await heartbeats(cluster)
@@ -121,7 +122,7 @@ async def test_a_cancelled_call_waits_for_the_work_and_so_does_the_slot():
         assert running.cancelled()
         assert not cluster.count("released")
         job.may_end.set()
-        await cluster.until(lambda: cluster.count("released"))
+        await until(lambda: cluster.count("released"))
         assert job.ended == [1]
 
 
@@ -140,7 +141,7 @@ async def test_the_work_starts_after_on_promote_and_only_for_its_slot():
         await heartbeats(cluster)
         assert not slots
         prepared.set()
-        await cluster.until(lambda: slots == [1])
+        await until(lambda: slots == [1])
     await running
 
 

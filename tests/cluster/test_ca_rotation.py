@@ -22,6 +22,7 @@ import coord
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
 from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster
+from tools.polling import eventually
 
 GUIDE = Path(__file__).parents[2] / "docs/how-to/security.md"
 NODES = ("n1", "n2", "n3")
@@ -91,7 +92,7 @@ class Machines:
         log = self.root / f"{name}.log"
         reloads = log.read_text().count("certificates reloaded")
         await self.run(name, commands, NODE_PID=str(self.cluster.nodes[name].process.pid))
-        await until(lambda: log.read_text().count("certificates reloaded") > reloads)
+        await eventually(lambda: log.read_text().count("certificates reloaded") > reloads)
 
     async def run(self, machine, commands, **variables):
         environment = {key: value for key, value in os.environ.items() if "COORD_" not in key}
@@ -157,12 +158,6 @@ async def locked_out_afterwards(node, tls):
         assert page_status(browser) is None
 
 
-async def until(condition):
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
-
-
 async def test_rotation_moves_no_primary_and_locks_out_the_old_ca(tmp_path):
     section = GUIDE.read_text().partition("## Rotate the CA")[2].partition("\n## ")[0]
     _, trust_both, replace_all, retire = section.split("\n### ")
@@ -174,7 +169,7 @@ async def test_rotation_moves_no_primary_and_locks_out_the_old_ca(tmp_path):
             "tls": tls_in(tmp_path / "gateway/etc", "gateway"),
         }
         async with coord.Member("payments", "a", on_demote=demotions.append, **options) as primary:
-            await until(primary.is_primary)
+            await eventually(primary.is_primary)
             term, node = primary.term(), cluster.nodes["n1"]
             async with coord.Member("payments", "b", **options):
                 await machines.follow(trust_both)
@@ -188,5 +183,5 @@ async def test_rotation_moves_no_primary_and_locks_out_the_old_ca(tmp_path):
 
                 # Only a heartbeat from after the rotation can extend the lease this far.
                 beyond_s = now_s() + primary.lease_ms / 1000
-                await until(lambda: now_s() + primary.lease_left_ms() / 1000 > beyond_s)
+                await eventually(lambda: now_s() + primary.lease_left_ms() / 1000 > beyond_s)
                 assert (primary.term(), demotions) == (term, [])

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 import coord
 from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
+from tools.polling import eventually
 
-TIMEOUT_S = 60
 GROUP = '[[group]]\nname = "payments"\n'
 TIMING = '[timing]\nlease_default = "10s"\n'
 EDITED = """hold = "1s"
@@ -43,9 +43,10 @@ async def test_an_edited_file_is_reported_and_applied(tmp_path, monkeypatch):
         return (tmp_path / "n2.log").read_text()
 
     async def until(text, condition):
-        async with asyncio.timeout(TIMEOUT_S):
-            while not condition(await text()):  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
+        async def reached():
+            return condition(await text())
+
+        await eventually(reached, interval_s=0.1)
 
     def edit(old, new):
         cluster.config.write_text(cluster.config.read_text().replace(old, new))

@@ -14,6 +14,7 @@ from coord.config.certs import create_authority, issue
 from coord.daemon.local import LOOPBACK, spawn
 from tests.support.requirements import find_program
 from tools.harness.secure_cluster import SecureCluster
+from tools.polling import eventually
 
 SHIPPED = Path(__file__).parents[2] / "deploy/haproxy/haproxy-tls.cfg"
 MEMBERS = ("db-1", "db-2", "db-3")
@@ -21,12 +22,6 @@ GROUP = '[[group]]\nname = "orders"\nlease = "30s"\n'
 TIMEOUT_S = 30
 
 pytestmark = pytest.mark.needs("haproxy")
-
-
-async def until(reached):
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await reached():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
 
 
 class Proxy:
@@ -117,21 +112,21 @@ async def test_clients_follow_the_primary_and_survive_the_loss_of_a_node(tmp_pat
     member = partial(coord.Member, "orders", endpoints=cluster.endpoints, tls=tls)
     async with cluster, haproxy(cluster) as proxy, AsyncExitStack() as first:
         await first.enter_async_context(member("db-1"))
-        await until(lambda: proxy.leads_to(proxy.primary, "db-1"))
+        await eventually(lambda: proxy.leads_to(proxy.primary, "db-1"))
         async with member("db-2"):
-            await until(lambda: proxy.leads_to(proxy.standbys, "db-2"))
+            await eventually(lambda: proxy.leads_to(proxy.standbys, "db-2"))
             reader, writer = await asyncio.open_connection(LOOPBACK, proxy.primary)
             assert await reader.readline() == b"db-1\n"
 
             leader = await cluster.leader()
             follower = next(name for name in cluster.nodes if name != leader)
             await cluster.kill(follower)
-            await until(lambda: proxy.logged(f"coord/{follower} is DOWN"))
+            await eventually(lambda: proxy.logged(f"coord/{follower} is DOWN"))
             assert await proxy.leads_to(proxy.primary, "db-1")
             assert not reader.at_eof()
 
             await first.aclose()
-            await until(lambda: proxy.leads_to(proxy.primary, "db-2"))
+            await eventually(lambda: proxy.leads_to(proxy.primary, "db-2"))
             with suppress(ConnectionResetError):
                 assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
             writer.close()
@@ -151,7 +146,7 @@ async def test_nodes_that_have_just_lost_the_majority_do_not_close_connections(t
         return len(asked) > 12
 
     async with fake_nodes(cluster, answer), haproxy(cluster) as proxy:
-        await until(checked_often)
+        await eventually(checked_often)
         assert not await proxy.logged("orders/db-1 is DOWN")
 
 
@@ -162,5 +157,5 @@ async def test_only_the_named_nodes_of_the_ca_are_trusted(tmp_path):
         file.rename(cluster.certs / f"foreign{file.suffix}")
     certificates = {"n1": "n3", "n2": "foreign", "n3": "n3"}
     async with fake_nodes(cluster, lambda *_: 200, certificates.get), haproxy(cluster) as proxy:
-        await until(lambda: proxy.logged("coord/n1 is DOWN, reason: Layer6 invalid"))
-        await until(lambda: proxy.logged("coord/n2 is DOWN, reason: Layer6 invalid"))
+        await eventually(lambda: proxy.logged("coord/n1 is DOWN, reason: Layer6 invalid"))
+        await eventually(lambda: proxy.logged("coord/n2 is DOWN, reason: Layer6 invalid"))

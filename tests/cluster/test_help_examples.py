@@ -28,6 +28,7 @@ from coord.daemon.local import LocalCluster
 from tests.support.fencing.postgres import postgres_server
 from tests.support.fencing.redis import redis_server
 from tests.support.requirements import unavailable
+from tools.polling import wait_for
 
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
@@ -46,13 +47,6 @@ def examples(command=cli):
     if isinstance(command, click.Group):
         for child in command.commands.values():
             yield from examples(child)
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def invoke(line):
@@ -98,7 +92,7 @@ class ExampleCluster:
 
     def join(self, group, name, zone):
         self.spawn(sys.executable, "-c", MEMBER, group, name, zone)
-        wait_until(lambda: role(name, group) in ("primary", "standby"))
+        wait_for(lambda: role(name, group) in ("primary", "standby"))
 
     def reset(self):
         for undo in (
@@ -109,7 +103,7 @@ class ExampleCluster:
         ):
             invoke(f"coordctl {undo}")
         back = "coordctl switchover payments --to gateway-1"
-        wait_until(lambda: role("gateway-1") == "primary" or invoke(back)[0] == 0)
+        wait_for(lambda: role("gateway-1") == "primary" or invoke(back)[0] == 0)
 
 
 def kill(process):
@@ -191,7 +185,7 @@ def check_watches(testbed):
             invoke("coordctl switchover payments")
             return re.search("gateway-|switchover", log.read_text(errors="replace"))
 
-        wait_until(shows_a_change)
+        wait_for(shows_a_change)
         kill(process)
         assert "jq: error" not in log.read_text(errors="replace")
 
@@ -211,8 +205,8 @@ def check_leadership(testbed):
         return testbed.runner.run(testbed.cluster.ready()) == "n1"
 
     for line in testbed.take("transfer-leader"):
-        wait_until(n1_leads)
-        wait_until(lambda line=line: invoke(line)[0] == 0)  # Refused while the target lags.
+        wait_for(n1_leads)
+        wait_for(lambda line=line: invoke(line)[0] == 0)  # Refused while the target lags.
     testbed.runner.run(testbed.cluster.ready())
 
 
@@ -292,7 +286,7 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):
     for line in schedules + removals:
         run(line)
     for line in creations:
-        wait_until(lambda: "payments" not in run("coordctl group list -o json"))
+        wait_for(lambda: "payments" not in run("coordctl group list -o json"))
         run(line)
         run(f"coordctl group delete {line.split()[3]}")
     check_nodes(testbed, nodes)
@@ -312,8 +306,8 @@ def test_every_example_of_coord_agent_runs(testbed):
         Path("agent.toml").write_text(config + member + process)
         agent = testbed.spawn(*line.replace("COMMAND...", "sleep 600").split())
         try:
-            wait_until(lambda: role("gateway-1") == "primary")
-            wait_until(lambda: invoke(status)[0] == 8)
+            wait_for(lambda: role("gateway-1") == "primary")
+            wait_for(lambda: invoke(status)[0] == 8)
             if process:
                 run(check)
                 run(reload)

@@ -1,10 +1,9 @@
 """A real Prometheus with deploy/prometheus and the Grafana queries, on a cluster with TLS."""
 
-import asyncio
 import json
 import re
 import shutil
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import aiohttp
 import pytest
@@ -14,6 +13,7 @@ from coord.daemon.local import LOOPBACK, spawn
 from tests.support.requirements import find_program
 from tests.support.web.grafana import DEPLOY, GRAFANA, find_queries
 from tools.harness.secure_cluster import SecureCluster
+from tools.polling import eventually
 
 GROUPS = """
 [[group]]
@@ -24,7 +24,6 @@ failsafe = "1h"
 [[group]]
 name = "unused"
 """
-TIMEOUT_S = 60
 MACHINE_ALERTS = {
     "CoordDiskNearlyFull",
     "CoordLeaseNearlyLost",
@@ -79,12 +78,10 @@ async def query(call, text):
 
 
 async def until(call, text, expected):
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            with suppress(aiohttp.ClientError):
-                if await query(call, text) == expected:
-                    return
-            await asyncio.sleep(0.1)
+    async def reached():
+        return await query(call, text) == expected
+
+    await eventually(reached, interval_s=0.1, ignoring=(aiohttp.ClientError,))
 
 
 async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):

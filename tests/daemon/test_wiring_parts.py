@@ -18,7 +18,7 @@ from coord.limits.descriptors import connection_limits
 from coord.store.v1.peer_pb2 import Hello
 from coord.system import SystemClock, SystemRandomSource
 from coord.web import dns
-from tests.support.node.loops import until
+from tests.support.waiting import until
 
 SETTINGS = """
 [timing]

@@ -1,11 +1,10 @@
 """examples/kubernetes: validate the manifests, and run the files in their ConfigMaps."""
 
-import asyncio
 import json
 import re
 import sys
 import tomllib
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +17,7 @@ from coord.config import load
 from coord.daemon.local import LocalCluster, spawn
 from coord.net.sockets import ALL_INTERFACES
 from coord.node.disk_warnings import FREE_BYTES_WARNING
+from tools.polling import eventually
 
 EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"
 OLDEST = "1.29"
@@ -136,9 +136,4 @@ class Pod:
         return "working" in (self.folder / "service.log").read_text()
 
 
-async def until(reached: Callable[[], object]) -> None:
-    async with asyncio.timeout(LEASE_S):
-        while True:
-            if reached():
-                return
-            await asyncio.sleep(0.02)
+until = partial(eventually, timeout_s=LEASE_S)

@@ -14,7 +14,8 @@ import pytest
 
 import coord.sync
 import coord.testing
-from tests.support.client.programs import Programs, wait_for
+from tests.support.client.programs import Programs
+from tools.polling import wait_for
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/sdk.md").read_text()
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))

@@ -11,7 +11,8 @@ import pytest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.limits.listener import Listener
-from tests.support.engine.linked_nodes import contexts, read_until_closed, until
+from tests.support.engine.linked_nodes import contexts, read_until_closed
+from tests.support.waiting import until
 
 
 @pytest.fixture(params=["asyncio", "uvloop"])

@@ -32,11 +32,11 @@ from coord.node.port import Header
 from coord.store.v1.peer_pb2 import Envelope, NodeReport, Raft
 from coord.wire.commands import encode_command
 from coord.wire.states import decode_state
-from tests.support.node.loops import until
 from tests.support.node.scripted import RAFT_TERM
 from tests.support.node.stepped import NOTE, snapshot_of
 from tests.support.node.stepped import Node as Stepped
 from tests.support.randomness import LcgRandom
+from tests.support.waiting import until
 
 OPEN = c.Open(request_id="", opening=Opening(id=b"b", group="g", member="b", drillable=True))
 

@@ -8,7 +8,8 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.core.commands import DeleteGroup
 from coord.engine.raft import disk_health
-from tests.support.node.loops import block_fsync, running, until
+from tests.support.node.loops import block_fsync, running
+from tests.support.waiting import until
 
 
 async def status_with(node, text):

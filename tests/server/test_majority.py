@@ -7,7 +7,8 @@ import pytest
 
 from coord.api.v1 import discovery_pb2
 from coord.core.commands import DeleteGroup
-from tests.support.node.loops import block_fsync, running, until
+from tests.support.node.loops import block_fsync, running
+from tests.support.waiting import until
 
 
 async def test_nothing_is_committed_before_a_follower_has_synced_it():

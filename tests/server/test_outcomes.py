@@ -13,8 +13,9 @@ from coord.core.commands import DeleteGroup
 from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
 from coord.server.rpc.dispatch import Call
 from coord.system import SystemClock
-from tests.support.node.loops import running, until
+from tests.support.node.loops import running
 from tests.support.server.members import join, stop_members
+from tests.support.waiting import until
 
 DELETE = DeleteGroup(request_id="r", name="g")
 ADD_NODE = admin_pb2.AddNodeRequest(

@@ -15,6 +15,7 @@ from coord.server.member.sessions import SessionCommands
 from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
 from tests.support.server.requests import PRIMARY, SECRET, STANDBY, populated
+from tests.support.waiting import until
 
 REFUSALS = 3
 
@@ -87,9 +88,9 @@ async def test_the_agent_records_heirs_with_its_session_id(overloaded):
         assert node.state.groups["g"].heirs == ("a",)
 
 
-async def test_a_witness_reports(overloaded, eventually):
+async def test_a_witness_reports(overloaded):
     async with overloaded() as (node, endpoints):
         reporter = Reporter(endpoints, tls=None, token="")
         reporter.report(MonitoredMember(group="g", member="a", secret=SECRET.hex()))
-        await eventually(lambda: PRIMARY not in node.state.handles)
+        await until(lambda: PRIMARY not in node.state.handles)
         await reporter.close()

@@ -10,6 +10,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from coord.api.v1 import discovery_pb2
 from coord.errors import ConfigError
 from coord.server.member.outbox import Outbox
+from tests.support.waiting import until
 
 
 async def test_a_port_in_use_is_a_configuration_error(serving: Any) -> None:
@@ -19,9 +20,7 @@ async def test_a_port_in_use_is_a_configuration_error(serving: Any) -> None:
                 pass
 
 
-async def test_an_ended_stream_is_freed_without_the_garbage_collector(
-    serving: Any, eventually: Any
-) -> None:
+async def test_an_ended_stream_is_freed_without_the_garbage_collector(serving: Any) -> None:
     """Nodes run for years and rarely collect old objects, so a reference cycle would be a leak."""
 
     def outboxes() -> list[object]:
@@ -38,7 +37,7 @@ async def test_an_ended_stream_is_freed_without_the_garbage_collector(
             await stream.read("acks")
             assert len(outboxes()) == 1
             stream.call.cancel()
-            await eventually(lambda: not outboxes())
+            await until(lambda: not outboxes())
         finally:
             gc.enable()
 

@@ -21,6 +21,7 @@ from tools.bench.kills import find_failure, find_smallest_stable
 from tools.bench.report import Samples, format_scale_table
 from tools.bench.systems.registry import System, configure_coord, configure_defaults
 from tools.bench.timing import CANDIDATES, FAILOVER_TIMING
+from tools.polling import eventually
 
 
 async def test_the_smallest_setting_is_the_first_stable_one() -> None:
@@ -48,9 +49,7 @@ async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
         reports = await start_generators(cluster, plan, "coord", stack)
 
         async def until(held: int, lost: int) -> None:
-            async with asyncio.timeout(30):
-                while (reports.held.total(), reports.lost.total()) != (held, lost):  # noqa: ASYNC110
-                    await asyncio.sleep(0.05)
+            await eventually(lambda: (reports.held.total(), reports.lost.total()) == (held, lost))
 
         await until(held=6, lost=0)
         for node in cluster.running:

@@ -16,7 +16,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from http.client import HTTPConnection
@@ -28,6 +27,7 @@ import pymysql
 
 from coord.agent.drivers.postgres.settings import newest_programs
 from coord.daemon.local import _ENDS_WITH_PARENT, BLOCK, LOOPBACK, _reserve_ports
+from tools import polling
 
 DATABASES = ("postgres", "mariadb", "mysql")
 GROUP = "orders"
@@ -64,18 +64,10 @@ def bin_dir(database: str) -> Path | None:
 
 
 def wait_for(condition: Callable[[], T | None], what: str = "", timeout: float = TIMEOUT_S) -> T:
-    """Poll until the condition is truthy and return its value. SQL errors mean "not yet"."""
-    deadline = time.monotonic() + timeout
-    while True:
-        try:
-            if value := condition():
-                return value
-            last = repr(value)
-        except SQL_ERRORS as error:
-            last = repr(error)
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout:g} s: {what or condition}; last: {last}")
-        time.sleep(POLL_S)
+    """Poll at the pace of a database server. SQL errors mean "not yet"."""
+    return polling.wait_for(
+        condition, what, timeout_s=timeout, interval_s=POLL_S, ignoring=SQL_ERRORS
+    )
 
 
 def kill_trees(*processes: Process | None) -> None:

@@ -23,6 +23,7 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc, member_pb2, member_pb2_grpc
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import Unavailable
+from tools.polling import eventually
 
 GROUP = "orders"
 MEMBERS = ("db-1", "db-2", "db-3")
@@ -55,12 +56,8 @@ Found = TypeVar("Found")
 
 
 async def until(check: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S) -> Found:
-    """Poll `check` until its result is truthy, and return that."""
-    async with asyncio.timeout(timeout_s):
-        while True:
-            if found := await check():
-                return found
-            await asyncio.sleep(POLL_S)
+    """`eventually` with the time that database servers need."""
+    return await eventually(check, timeout_s=timeout_s, interval_s=POLL_S)
 
 
 class PostgresGroup:

@@ -19,6 +19,7 @@ from coord.client.witness import ask
 from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument
 from tests.support.web.raw_client import MALFORMED_HTTP, exchange
+from tools.polling import eventually
 
 HAPROXY = Path(__file__).parents[3] / "deploy/haproxy/agents.cfg"
 WRITES = {"", "primary", "master", "read-write", "leader"}
@@ -103,7 +104,7 @@ async def status(port, path, method="GET"):
 
 
 @pytest.mark.needs("haproxy")
-async def test_haproxy_follows_a_failover(agent_group, until, ports, tmp_path):
+async def test_haproxy_follows_a_failover(agent_group, ports, tmp_path):
     writes, reads, *rest = ports
     config = HAPROXY.read_text().replace("500ms", "100ms")
     config = config.replace("*:5000", f"127.0.0.1:{writes}").replace("*:5001", f"127.0.0.1:{reads}")
@@ -130,16 +131,14 @@ async def test_haproxy_follows_a_failover(agent_group, until, ports, tmp_path):
         (file := tmp_path / "haproxy.cfg").write_text(config)
         haproxy = await spawn("/usr/sbin/haproxy", "-f", str(file), log=tmp_path / "haproxy.log")
         agents.watch("haproxy", tmp_path, haproxy)
-        await until(lambda: leads_to(writes, b"db-1"))
-        await until(lambda: leads_to(reads, b"db-2"))
+        await eventually(lambda: leads_to(writes, b"db-1"))
+        await eventually(lambda: leads_to(reads, b"db-2"))
         agents.running[0].process.terminate()
-        await until(lambda: leads_to(writes, b"db-2"))
-        await until(lambda: leads_to(reads, b""))
+        await eventually(lambda: leads_to(writes, b"db-2"))
+        await eventually(lambda: leads_to(reads, b""))
 
 
-async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(
-    agent_group, until, ports
-):
+async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(agent_group, ports):
     port = ports[0]
     async with agent_group() as agents:
         async with await asyncio.start_server(lambda *_: None, "127.0.0.1", port):
@@ -153,7 +152,7 @@ async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(
         for method in ("GET", "HEAD", "OPTIONS"):
             assert await status(port, "/primary", method) == 200
             assert await status(port, "/replica", method) == 503
-        await until(idle[0][0].at_eof)
+        await eventually(idle[0][0].at_eof)
         for _, writer in idle:
             writer.close()
         for request in MALFORMED_HTTP.values():
@@ -169,6 +168,6 @@ async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(
             return new and code
 
         await ask(agent.socket, "reload")
-        await until(replaced)
+        await eventually(replaced)
         assert (await agent.status())["pid"] == before["pid"]
         assert "Traceback" not in agent.log()

@@ -17,6 +17,7 @@ from coord.agent.process.state_lock import lock_state_directory
 from coord.errors import StorageError
 from coord.system import SystemClock
 from tests.support.agent.guardian import SLOW_TO_STOP, guarded
+from tools.polling import eventually
 
 DAEMONIZES = """
 import os, subprocess, sys, time
@@ -31,17 +32,17 @@ time.sleep(1000)
 """
 
 
-async def daemon_pid(marker: Path, until: Any) -> int:
-    return int(await until(lambda: marker.exists() and marker.read_text()))
+async def daemon_pid(marker: Path) -> int:
+    return int(await eventually(lambda: marker.exists() and marker.read_text()))
 
 
 async def test_a_program_counts_as_exited_only_after_its_daemons(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _):
         program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
-        daemon = await daemon_pid(marker, until)
+        daemon = await daemon_pid(marker)
         os.kill(await program.pid, signal.SIGKILL)
         assert await program.ended == "killed by SIGKILL"
         assert not is_alive(daemon)
@@ -58,13 +59,13 @@ async def test_a_program_counts_as_exited_only_after_its_daemons(
     ids=["child", "own session", "daemon", "nested sessions"],
 )
 async def test_every_process_gets_the_stop_signal_once_and_time_to_stop(
-    tmp_path: Path, until: Any, script: str
+    tmp_path: Path, script: str
 ) -> None:
     marker = tmp_path / "marker"
     command = ("sh", "-c", script, "sh", sys.executable, "-ISc", SLOW_TO_STOP, str(marker))
     async with guarded(tmp_path) as (processes, _):
         program = processes.run(command, {}, main=True, stop=(signal.SIGTERM, 60_000), tree=True)
-        await until(marker.exists)
+        await eventually(marker.exists)
         processes.stop(program)
         assert await program.ended == "killed by SIGTERM"
         assert marker.read_text() == "stopped after 1 signal"
@@ -101,12 +102,12 @@ async def test_a_hung_agent_is_killed_only_while_there_is_time_to_replace_it(
 
 
 async def test_the_kill_deadline_kills_everything_and_prevents_new_starts(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _):
         program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
-        daemon = await daemon_pid(marker, until)
+        daemon = await daemon_pid(marker)
         spared = processes.run(("sleep", "1000"), {}, spared=True)
         processes.set_kill_deadline(0)  # Long ago.
         assert await program.ended == "killed by SIGKILL"
@@ -139,7 +140,7 @@ async def test_a_missing_program_exits_with_127(tmp_path: Path) -> None:
 
 
 async def test_the_next_agent_waits_for_the_previous_program_to_exit(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, parent):
@@ -150,7 +151,7 @@ async def test_the_next_agent_waits_for_the_previous_program_to_exit(
             main=True,
             stop=(signal.SIGTERM, 1000),
         )
-        daemon, pid = await daemon_pid(marker, until), await program.pid
+        daemon, pid = await daemon_pid(marker), await program.pid
         hanging = await processes.run(("sleep", "1000"), {}, spared=True).pid
         # Simulate this agent's death: the lock file names a process that does not exist.
         (tmp_path / "lock").write_text("1 1")
@@ -171,19 +172,19 @@ async def test_a_state_directory_in_use_is_refused(tmp_path: Path) -> None:
 
 
 async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     async with guarded(tmp_path) as (processes, parent):
         marker = tmp_path / "runs"
         program = processes.run(("sh", "-c", f"echo > {marker}; exec sleep 1000"), {}, main=True)
         pid = await program.pid
-        await until(marker.exists)
+        await eventually(marker.exists)
         assert parent.guardian is not None
         parent.guardian.kill()  # First, or it might act on the deadline before it dies.
         processes.set_kill_deadline(0)
         parent.guardian.wait(60)  # Otherwise `connect` might reuse the dying guardian.
         assert await program.ended == "its guardian was killed"
-        await until(lambda: not is_alive(pid))
+        await eventually(lambda: not is_alive(pid))
         # The kill deadline was replayed to the new guardian.
         assert "not started" in await processes.run(("true",), {}).ended
         processes.set_kill_deadline(None)
@@ -191,7 +192,7 @@ async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
 
 
 async def test_a_program_keeps_running_for_the_next_agent_if_there_is_handoff_state(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     async with guarded(tmp_path) as (processes, parent):
         clock = SystemClock()
@@ -209,14 +210,14 @@ async def test_a_program_keeps_running_for_the_next_agent_if_there_is_handoff_st
         assert handoff.main.pid.result() == pid
         assert handoff.state == {"term": 7}
         assert 60_000 < handoff.until_ms - clock.member_ms() <= 65_000
-        await until(lambda: not is_alive(hook_pid))  # The next agent runs hooks again.
+        await eventually(lambda: not is_alive(hook_pid))  # The next agent runs hooks again.
         successor.set_handoff(None)
         successor.close()
-        await until(lambda: not is_alive(pid))
+        await eventually(lambda: not is_alive(pid))
 
 
 async def test_without_an_agent_the_program_gets_the_stop_signal_before_the_kill_deadline(
-    tmp_path: Path, until: Any, is_alive: Any
+    tmp_path: Path, is_alive: Any
 ) -> None:
     marker = tmp_path / "note"
     ignores_term = f"trap 'echo stopping > {marker}' TERM; while :; do sleep 0.01; done"
@@ -230,10 +231,10 @@ async def test_without_an_agent_the_program_gets_the_stop_signal_before_the_kill
         processes.set_handoff({"term": 7})
         ends_ms = clock.member_ms() + 1500
         processes.close()
-        await until(marker.exists)
+        await eventually(marker.exists)
         assert clock.member_ms() < ends_ms
         assert is_alive(pid)
-        await until(lambda: not is_alive(pid))
+        await eventually(lambda: not is_alive(pid))
 
 
 async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
@@ -246,11 +247,11 @@ async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
         assert await program.ended == "killed by SIGKILL"
 
 
-async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, until, is_alive):
+async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, is_alive):
     marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
         program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
-        daemon = await daemon_pid(marker, until)
+        daemon = await daemon_pid(marker)
         resource.prlimit(processes.guardian, resource.RLIMIT_NOFILE, (3, 3))
         os.kill(await program.pid, signal.SIGKILL)
         await program.ended

@@ -12,6 +12,7 @@ import pytest
 from coord.agent.process import watchdog
 from coord.agent.process.watchdog import Watchdog
 from coord.daemon.local import spawn
+from tools.polling import eventually
 
 
 @pytest.fixture
@@ -67,7 +68,7 @@ main(json.dumps(sys.argv[1:]))
 
 
 async def test_the_device_is_fed_until_a_guardian_hangs(
-    agent_group: Any, tmp_path: Path, until: Any, is_alive: Any
+    agent_group: Any, tmp_path: Path, is_alive: Any
 ) -> None:
     device = tmp_path / "watchdog"
     device.touch()
@@ -85,21 +86,19 @@ async def test_the_device_is_fed_until_a_guardian_hangs(
         )
         running = agents.watch("a", tmp_path, process)
         state = await running.until(role="primary")
-        await until(lambda: len(device.read_bytes()) > 20)  # Longer than one lease.
+        await eventually(lambda: len(device.read_bytes()) > 20)  # Longer than one lease.
 
         os.kill(state["guardian"], signal.SIGSTOP)
         fed = len(device.read_bytes())
-        await until(lambda: b"V" in device.read_bytes()[fed:])
+        await eventually(lambda: b"V" in device.read_bytes()[fed:])
         assert not is_alive(state["pid"]), "it is disarmed only when the program is dead"
-        await until(lambda: "missed its deadline" in running.log())
+        await eventually(lambda: "missed its deadline" in running.log())
         process.terminate()
         await process.wait()
         assert device.read_bytes().endswith(b"V")
 
 
-async def test_a_missing_required_device_prevents_the_start(
-    agent_group: Any,
-) -> None:
+async def test_a_missing_required_device_prevents_the_start(agent_group: Any) -> None:
     async with agent_group() as agents:
         missing = '[watchdog]\nmode = "required"\ndevice = "/no/such/device"\n'
         running = await agents.agent("a", missing)

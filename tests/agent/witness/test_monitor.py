@@ -25,6 +25,7 @@ from coord.client.witness import register, register_child
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable
 from coord.system import SystemRandomSource, process_start_time
+from tools.polling import eventually
 
 MEMBER = """
 import asyncio, os, sys, coord
@@ -79,7 +80,7 @@ class RecordingWitness(Witness):
 
 
 async def test_a_member_has_exited_when_all_holders_of_its_authority_have(
-    tmp_path: Path, sleepers: Sleepers, until: Any
+    tmp_path: Path, sleepers: Sleepers
 ) -> None:
     witness = RecordingWitness(tmp_path)
     parent, child = sleepers.start(), sleepers.start()
@@ -87,9 +88,9 @@ async def test_a_member_has_exited_when_all_holders_of_its_authority_have(
     witness.register("payments", "simple", parent)
     witness.add_holder(witness_id, *parent, *child, *child.values())
     sleepers.kill(parent)
-    await until(lambda: witness.ended == ["simple"])
+    await eventually(lambda: witness.ended == ["simple"])
     sleepers.kill(child)
-    await until(lambda: witness.ended == ["simple", "forking"])
+    await eventually(lambda: witness.ended == ["simple", "forking"])
     witness.close()
 
 
@@ -111,7 +112,7 @@ async def test_a_reused_pid_is_detected(tmp_path: Path, sleepers: Sleepers) -> N
 
 
 async def test_the_next_agent_reports_members_that_exited_while_no_agent_ran(
-    tmp_path: Path, sleepers: Sleepers, until: Any
+    tmp_path: Path, sleepers: Sleepers
 ) -> None:
     first = RecordingWitness(tmp_path)
     dead, alive = sleepers.start(), sleepers.start()
@@ -121,11 +122,11 @@ async def test_the_next_agent_reports_members_that_exited_while_no_agent_ran(
     first.close()
     sleepers.kill(dead)
     second = RecordingWitness(tmp_path)
-    await until(lambda: procfs.alive(*dead, *dead.values()) is False)
+    await eventually(lambda: procfs.alive(*dead, *dead.values()) is False)
     second.resume()
-    await until(lambda: second.ended == ["dead"])
+    await eventually(lambda: second.ended == ["dead"])
     sleepers.kill(alive)
-    await until(lambda: second.ended == ["dead", "alive"])
+    await eventually(lambda: second.ended == ["dead", "alive"])
     second.close()
 
 
@@ -160,7 +161,7 @@ async def test_state_that_may_be_a_copy_proves_no_death(tmp_path, sleepers, othe
     assert reported(tmp_path) == []
 
 
-async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers, until):
+async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers):
     holder = sleepers.start()
     contents = await stored(tmp_path, holder)
     del contents["origin"]
@@ -168,7 +169,7 @@ async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers, 
     witness = RecordingWitness(tmp_path)
     witness.resume()
     sleepers.kill(holder)
-    await until(lambda: witness.ended == ["a"])
+    await eventually(lambda: witness.ended == ["a"])
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EPERM, errno.ENOSYS])
@@ -214,13 +215,13 @@ async def test_a_child_that_cannot_be_recorded_is_refused(tmp_path, sleepers):
     witness.close()
 
 
-async def test_a_stalled_disk_does_not_stall_the_witness(tmp_path, sleepers, monkeypatch, until):
+async def test_a_stalled_disk_does_not_stall_the_witness(tmp_path, sleepers, monkeypatch):
     resumed, writes = threading.Event(), []
     monkeypatch.setattr(registry, "write", lambda *_: writes.append(resumed.wait(10)))
     witness, holder = RecordingWitness(tmp_path), sleepers.start()
     witness.register("payments", "a", holder)
     sleepers.kill(holder)
-    await until(lambda: witness.ended)
+    await eventually(lambda: witness.ended)
     assert not writes
     resumed.set()
     await witness.saved()

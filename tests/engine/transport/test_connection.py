@@ -16,9 +16,9 @@ from tests.support.engine.linked_nodes import (
     pair,
     read_until_closed,
     running,
-    until,
 )
 from tests.support.engine.linked_nodes import N2 as PEER
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -22,9 +22,9 @@ from tests.support.engine.linked_nodes import (
     framed,
     read_until_closed,
     running,
-    until,
 )
 from tests.support.engine.single_engine import SingleEngine
+from tests.support.waiting import until
 
 RESERVED_DESCRIPTORS = 128
 

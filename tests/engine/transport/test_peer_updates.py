@@ -1,6 +1,7 @@
 """Links follow membership changes."""
 
-from tests.support.engine.linked_nodes import N1, N2, N3, Node, address_table, running, until
+from tests.support.engine.linked_nodes import N1, N2, N3, Node, address_table, running
+from tests.support.waiting import until
 
 
 async def test_a_new_node_is_refused_until_it_is_added() -> None:

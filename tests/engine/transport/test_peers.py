@@ -35,8 +35,8 @@ from tests.support.engine.linked_nodes import (
     read_until_closed,
     refusal_in,
     running,
-    until,
 )
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

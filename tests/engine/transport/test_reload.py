@@ -3,8 +3,9 @@
 from pathlib import Path
 
 from coord.config.tls import Identity
-from tests.support.engine.linked_nodes import N1, N2, Node, address_table, running, until
+from tests.support.engine.linked_nodes import N1, N2, Node, address_table, running
 from tests.support.pki import authority, leaf
+from tests.support.waiting import until
 
 OLD, NEW = authority("old"), authority("new")
 

@@ -13,6 +13,7 @@ from coord.engine.port import EngineStatus, PeerStatus
 from coord.store.v1 import peer_pb2
 from tests.support.server.members import refusal
 from tests.support.server.one_node import OneNode
+from tests.support.waiting import until
 
 N4 = NodeName("n4")
 
@@ -89,7 +90,7 @@ async def test_a_membership_change_is_refused_until_all_nodes_are_upgraded(servi
         assert "upgrade every node first" in (await refusal(env.admin.AddNode(n4())))[1]
 
 
-async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any, eventually: Any) -> None:
+async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any) -> None:
     async with upgraded(serving) as env:
         node = env.node
         await env.admin.AddNode(n4())
@@ -99,7 +100,7 @@ async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any, eventua
         node.status = lambda: EngineStatus(
             **{name: getattr(status, name) for name in EngineStatus.__slots__} | {"peers": peers}
         )
-        await eventually(lambda: node.state.roster.node(N4).role is NodeRole.VOTER)
+        await until(lambda: node.state.roster.node(N4).role is NodeRole.VOTER)
         assert node.state.roster.node(N4).incarnation == b"n4"
         assert node.state.audit[-1].at_ms == node.clock.wall_ms()
 

@@ -1,6 +1,5 @@
 """The leader runs each scheduled operation once, when it is due and safe."""
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -10,9 +9,9 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.commands import KeepAppointment
 from coord.server.admin.scheduler import INTERRUPTED_MS
 from tests.support.server.members import join, refusal, stop_members
+from tests.support.waiting import until
 
 HOUR_MS = 3_600_000
-Wait = Callable[[Callable[[], Any]], Awaitable[None]]
 
 
 async def schedule(env: Any, act: str, in_ms: int = 0, **fields: Any) -> types_pb2.Appointment:
@@ -27,9 +26,7 @@ async def listed(env: Any) -> list[types_pb2.Appointment]:
     return list((await env.admin.ListAppointments(request)).appointments)
 
 
-async def test_a_scheduled_switchover_runs_when_due_and_not_before(
-    serving: Any, eventually: Wait
-) -> None:
+async def test_a_scheduled_switchover_runs_when_due_and_not_before(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=10_000)
         members = await join(env, "payments", "gateway-1", "gateway-2")
@@ -38,16 +35,14 @@ async def test_a_scheduled_switchover_runs_when_due_and_not_before(
         assert env.node.state.owner_of("payments").member == "gateway-1"
         assert [one.id for one in await listed(env)] == [created.id]
         env.node.clock.ms += HOUR_MS
-        await eventually(lambda: not env.node.state.appointments)
+        await until(lambda: not env.node.state.appointments)
         assert env.node.state.owner_of("payments").member == "gateway-2"
         last = env.node.state.history["payments"][-1]
         assert (last.cause.name, last.evidence) == ("SWITCHOVER", "disk")
         stop_members(members)
 
 
-async def test_a_due_operation_waits_while_the_wall_clocks_have_jumped(
-    serving: Any, eventually: Wait
-) -> None:
+async def test_a_due_operation_waits_while_the_wall_clocks_have_jumped(serving: Any) -> None:
     async with serving() as env:
         node = env.node
         node.create("payments", lease_ms=10_000)
@@ -61,7 +56,7 @@ async def test_a_due_operation_waits_while_the_wall_clocks_have_jumped(
         assert waiting.outcome == "waits: the wall clocks of most nodes have just jumped"
         del node.clock.wall_ms
         node.cluster_clock.update([node.name])
-        await eventually(lambda: not node.state.appointments)
+        await until(lambda: not node.state.appointments)
         assert node.state.owner_of("payments").member == "gateway-2"
         stop_members(members)
 
@@ -95,9 +90,7 @@ async def test_a_scheduled_operation_can_be_cancelled(serving: Any) -> None:
         assert "ids: none" in (await refusal(env.admin.CancelAppointment(cancel)))[1]
 
 
-async def test_a_drill_waits_until_every_standby_is_eligible(
-    serving: Any, eventually: Wait
-) -> None:
+async def test_a_drill_waits_until_every_standby_is_eligible(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=300)
         members = await join(env, "payments", "gateway-1", "gateway-2", "gateway-3")
@@ -106,14 +99,14 @@ async def test_a_drill_waits_until_every_standby_is_eligible(
             health=2, detail="no disk"
         )
         await schedule(env, "drill", every=Duration(seconds=86_400))
-        await eventually(lambda: env.server.scheduler.waiting)
+        await until(lambda: env.server.scheduler.waiting)
         [entry] = await listed(env)
         assert entry.outcome.startswith(
             "waits until every standby is eligible (gateway-3: rejected"
         )
         assert not env.node.state.history["payments"][1:]
         del env.node.member_reports[failed]
-        await eventually(lambda: any(a.outcome for a in env.node.state.appointments.values()))
+        await until(lambda: any(a.outcome for a in env.node.state.appointments.values()))
         [entry] = await listed(env)
         assert entry.outcome.startswith("switchover passed")
         assert entry.at.ToMilliseconds() - env.node.clock.wall_ms() == 86_400_000
@@ -122,9 +115,7 @@ async def test_a_drill_waits_until_every_standby_is_eligible(
         stop_members(members)
 
 
-async def test_a_drill_started_by_another_leader_is_not_repeated(
-    serving: Any, eventually: Wait
-) -> None:
+async def test_a_drill_started_by_another_leader_is_not_repeated(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=10_000)
         members = await join(env, "payments", "gateway-1", "gateway-2", drillable=True)
@@ -135,7 +126,7 @@ async def test_a_drill_started_by_another_leader_is_not_repeated(
             KeepAppointment(request_id="", id=created.id, due_ms=stored.due_ms, at_ms=now_ms)
         )
         env.node.clock.ms += HOUR_MS + INTERRUPTED_MS
-        await eventually(lambda: not env.node.state.appointments)
+        await until(lambda: not env.node.state.appointments)
         assert env.node.state.owner_of("payments").member == "gateway-1"
         [drill] = (await env.admin.ListDrills(admin_pb2.ListDrillsRequest())).drills
         assert not drill.passed

@@ -9,6 +9,7 @@ from coord.core.state import Opening
 from coord.errors import CoordError
 from coord.server.admin.switchover import run_failover, run_switchover
 from tests.support.server.one_node import OneNode
+from tests.support.waiting import until
 
 
 def two_members(slots=1):
@@ -21,12 +22,12 @@ def two_members(slots=1):
     return node
 
 
-async def test_a_slot_that_returns_to_its_owner_fails_the_switchover(eventually):
+async def test_a_slot_that_returns_to_its_owner_fails_the_switchover():
     node = two_members()
     call = asyncio.create_task(
         run_switchover(node, "g", 0, "b", reason="", actor="", request_id="r", timeout_ms=2000)
     )
-    await eventually(lambda: "r" in node.state.requests)
+    await until(lambda: "r" in node.state.requests)
     node.apply(SetDrain(request_id="drain", group="g", member="b", drained=True))
     slot = node.state.groups["g"].slots[0]
     release = Release(handle=slot.owner, slot=0, term=slot.term)

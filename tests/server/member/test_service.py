@@ -9,6 +9,7 @@ import pytest
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
 from coord.server.admin.switchover import run_switchover
 from tests.support.server.member_stream import SessionClient
+from tests.support.waiting import until
 
 
 def open_of(group: str, member: str, request_id: str = "r", **fields: Any) -> member_pb2.Open:
@@ -22,9 +23,7 @@ async def owned(stream: Any) -> list[tuple[int, int]]:
     return [(entry.slot, entry.term) for entry in roles.owned]
 
 
-async def test_the_first_member_becomes_primary_and_its_heartbeats_are_acked(
-    serving: Any,
-) -> None:
+async def test_the_first_member_becomes_primary_and_its_heartbeats_are_acked(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=900)
         stream = env.connect()
@@ -81,9 +80,7 @@ async def test_an_oversized_name_is_refused_and_the_stream_continues(serving: An
         await stream.join("payments", "m")
 
 
-async def test_a_duplicate_member_id_is_refused_with_the_address_of_the_first(
-    serving: Any,
-) -> None:
+async def test_a_duplicate_member_id_is_refused_with_the_address_of_the_first(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments")
         first, second = env.connect(), env.connect()
@@ -112,9 +109,7 @@ async def test_two_members_with_one_request_id_never_share_a_session(serving: An
         assert one.session_id != two.session_id
 
 
-async def test_a_restarted_member_gets_a_session_after_its_old_lease_expires(
-    serving: Any, eventually: Any
-) -> None:
+async def test_a_restarted_member_gets_a_session_after_its_old_lease_expires(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=1000)
         before = await env.connect().join("payments", "gateway-1", request_id="1")
@@ -127,29 +122,27 @@ async def test_a_restarted_member_gets_a_session_after_its_old_lease_expires(
         )
         after = env.connect()
         await after.send(open=open_request)
-        await eventually(lambda: len(env.node.streams) == 2)
+        await until(lambda: len(env.node.streams) == 2)
 
         # The stream breaks while the session is queued, and the member retries the open.
         after.call.cancel()
-        await eventually(lambda: len(env.node.streams) == 1)
+        await until(lambda: len(env.node.streams) == 1)
         retried = env.connect()
         await retried.send(open=open_request)
-        await eventually(lambda: len(env.node.streams) == 2)
+        await until(lambda: len(env.node.streams) == 2)
         env.node.pass_ms(1100)
         opened = await retried.read("opened")
         assert [opened.session_id] == list(env.node.state.handles)
         assert opened.session_id != before.session_id
 
 
-async def test_a_session_survives_its_stream_and_gets_its_roles_on_the_next(
-    serving: Any, eventually: Any
-) -> None:
+async def test_a_session_survives_its_stream_and_gets_its_roles_on_the_next(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments")
         first = env.connect()
         opened = await first.join("payments", "gateway-1")
         first.call.cancel()
-        await eventually(lambda: env.server.streams == 0)
+        await until(lambda: env.server.streams == 0)
         assert len(env.node.state.sessions) == 1
 
         second = env.connect()
@@ -158,9 +151,7 @@ async def test_a_session_survives_its_stream_and_gets_its_roles_on_the_next(
         assert (await second.read("acks")).acks[0].sequence == sequence
 
 
-async def test_roles_are_not_resent_if_the_mark_is_current(
-    serving: Any,
-) -> None:
+async def test_roles_are_not_resent_if_the_mark_is_current(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments")
         first = env.connect()
@@ -206,9 +197,7 @@ async def test_a_member_report_reaches_the_node(serving: Any) -> None:
         assert (report.health, report.detail, report.progress) == (0, "", -1)
 
 
-async def test_a_slot_moves_after_its_owner_releases_it(
-    serving: Any,
-) -> None:
+async def test_a_slot_moves_after_its_owner_releases_it(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", release_timeout_ms=4000)
         old, new = env.connect(), env.connect()
@@ -265,9 +254,7 @@ async def test_a_session_that_the_cluster_does_not_know_is_closed(serving: Any) 
         assert (await stream.read("closed")).session_id == b"y" * 16
 
 
-async def test_too_many_heartbeats_in_one_message_end_the_stream(
-    serving: Any,
-) -> None:
+async def test_too_many_heartbeats_in_one_message_end_the_stream(serving: Any) -> None:
     async with serving() as env:
         stream = env.connect()
         await stream.beat(*(number.to_bytes(16, "big") for number in range(100_000)))
@@ -287,16 +274,14 @@ async def test_one_connection_carries_a_bounded_number_of_sessions(serving: Any)
             await stream.read()
 
 
-async def test_heartbeats_are_dropped_silently_while_the_buffer_is_full(
-    serving: Any, eventually: Any
-) -> None:
+async def test_heartbeats_are_dropped_silently_while_the_buffer_is_full(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments")
         stream = env.connect()
         opened = await stream.join("payments", "gateway-1")
         env.node.heartbeats_max = 0
         await stream.beat(opened.session_id)
-        await eventually(lambda: env.node.heartbeats_refused)
+        await until(lambda: env.node.heartbeats_refused)
         env.node.heartbeats_max = 10
         later = await stream.beat(opened.session_id)
         assert [ack.sequence for ack in (await stream.read("acks")).acks] == [later]
@@ -313,7 +298,7 @@ async def test_an_invalid_message_ends_the_stream_with_an_error(
 
 
 async def test_a_client_that_does_not_read_is_disconnected_and_keeps_its_session(
-    serving: Any, eventually: Any
+    serving: Any,
 ) -> None:
     async with serving(waiting_max=100) as env:
         env.node.create("payments")
@@ -325,7 +310,7 @@ async def test_a_client_that_does_not_read_is_disconnected_and_keeps_its_session
             if env.server.streams == 0:
                 break
             await stream.send(open=open_of("payments", "gateway-1", f"r{number}"))
-        await eventually(lambda: env.server.streams == 0)
+        await until(lambda: env.server.streams == 0)
         assert len(env.node.state.sessions) == 1
         assert await stream.end() == grpc.StatusCode.RESOURCE_EXHAUSTED
 

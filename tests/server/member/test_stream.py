@@ -16,8 +16,8 @@ from coord.server.member.service import COMMAND_BYTES, OPEN_TIMEOUT_MS, MemberSe
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.renewals import RenewalFilter
-from tests.support.node.loops import until
 from tests.support.server.sessions import REGISTRATION, UNKNOWN, Node
+from tests.support.waiting import until
 
 OPEN = {"group": "g", "member": "a"}
 

@@ -1,7 +1,6 @@
 """The results of address probes, and which members are probed."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import grpc
@@ -17,8 +16,8 @@ from coord.server.monitoring.probes import (
     probe_address,
     probe_interval_ms,
 )
+from tests.support.waiting import until
 
-Wait = Callable[[Callable[[], Any]], Awaitable[None]]
 TIMEOUT_MS = 5_000
 
 
@@ -95,14 +94,14 @@ async def test_a_probe_timeout_is_reported() -> None:
         assert result == f"http {address}/ does not answer within 50 ms"
 
 
-async def test_only_groups_that_enable_probes_are_probed(serving: Any, eventually: Wait) -> None:
+async def test_only_groups_that_enable_probes_are_probed(serving: Any) -> None:
     async with serving() as env, await http_server(b"") as server:
         env.node.create("payments", probe="tcp")
         env.node.create("orders")
         for group in ("payments", "orders"):
             await env.connect().join(group, "gateway-1", address=address_of(server))
         session = env.node.state.session_of("payments", "gateway-1").handle
-        await eventually(lambda: env.node.probes)
+        await until(lambda: env.node.probes)
         assert env.node.probes.keys() == {session}
         assert env.node.facts(session).probe == f"tcp {address_of(server)} answers"
 

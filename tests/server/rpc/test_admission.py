@@ -17,6 +17,7 @@ from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
 from tests.support.server.calls import code
 from tests.support.server.one_node import Clock
+from tests.support.waiting import until
 
 EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
 
@@ -62,9 +63,7 @@ async def test_renewals_are_served_while_every_share_is_exhausted(
         await env.admin.Pause(admin_pb2.PauseRequest(group="payments"))
 
 
-async def test_a_flood_of_heartbeats_delays_only_its_own_stream(
-    clock, admission, serving, eventually
-):
+async def test_a_flood_of_heartbeats_delays_only_its_own_stream(clock, admission, serving):
     async with serving() as env:
         env.node.create("payments")
         flooding, calm = env.connect(), env.connect()
@@ -73,12 +72,12 @@ async def test_a_flood_of_heartbeats_delays_only_its_own_stream(
         admission.excess.charge("other client", 0.03)
         for _ in range(50):
             await flooding.beat(noisy)
-        await eventually(lambda: env.node.heartbeats_received == 1 + BACKLOG_MAX)
+        await until(lambda: env.node.heartbeats_received == 1 + BACKLOG_MAX)
         sequence = await calm.beat(quiet)
         assert (await calm.read("acks")).acks[0].sequence == sequence
         assert env.node.heartbeats_received == 2 + BACKLOG_MAX
         clock.ms += 1000
-        await eventually(lambda: env.node.heartbeats_received == 51)
+        await until(lambda: env.node.heartbeats_received == 51)
 
 
 def test_reads_pause_while_members_reconnect_but_not_for_ever(clock, admission):
@@ -96,7 +95,7 @@ def test_reads_pause_while_members_reconnect_but_not_for_ever(clock, admission):
     assert sum(paused[3000:]) < 0.4 * 3000
 
 
-async def test_streams_are_counted_until_they_end(admission, serving, eventually):
+async def test_streams_are_counted_until_they_end(admission, serving):
     admission.watches = Quota("streams", per_client=2, total=10)
     async with serving() as env:
 
@@ -172,7 +171,7 @@ async def test_a_large_message_of_renewals_is_not_queued(clock, admission, servi
         assert (await stream.read("acks")).acks
 
 
-async def test_an_open_does_not_overtake_the_close_before_it(clock, admission, serving, eventually):
+async def test_an_open_does_not_overtake_the_close_before_it(clock, admission, serving):
     async with serving() as env:
         env.node.create("payments")
         stream = env.connect()
@@ -181,20 +180,20 @@ async def test_an_open_does_not_overtake_the_close_before_it(clock, admission, s
         admission.commands.charge((client, True), 0.1)
         await stream.send(close=member_pb2.Close(session_id=session))
         await stream.send(open=member_pb2.Open(group="payments", member="a", request_id="again"))
-        await eventually(lambda: admission.commands._queued == 2)
+        await until(lambda: admission.commands._queued == 2)
         clock.ms += 1000
         await stream.read("closed")
         assert (await stream.read("opened")).session_id != session
 
 
 async def test_a_change_that_is_still_queued_when_the_node_stops_is_not_executed(
-    clock, admission, serving, eventually
+    clock, admission, serving
 ):
     async with serving() as env:
         env.node.create("payments")
         admission.commands.charge("other client", 0.03)
         pause = env.admin.Pause(admin_pb2.PauseRequest(group="payments"))
-        await eventually(lambda: admission.commands._queued)
+        await until(lambda: admission.commands._queued)
         stopping = asyncio.create_task(env.server.stop(10))
         await asyncio.sleep(0)
         clock.ms += 1000

@@ -11,6 +11,7 @@ import pytest
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.server.rpc.transport import CALLS_PER_CONNECTION, HEADERS_MAX
 from tests.support.server.calls import code
+from tests.support.waiting import until
 
 
 async def test_gzip_is_accepted_and_limited_by_its_decompressed_size(serving):
@@ -54,7 +55,7 @@ async def test_the_server_announces_its_limits_on_streams_and_unread_bytes(servi
 
 
 @pytest.mark.parametrize("group", ["payments", "unknown"])
-async def test_an_ended_call_is_freed_without_the_garbage_collector(serving, eventually, group):
+async def test_an_ended_call_is_freed_without_the_garbage_collector(serving, group):
     """A node rarely collects old objects, and a stream is old when it ends."""
 
     def calls():
@@ -69,6 +70,6 @@ async def test_an_ended_call_is_freed_without_the_garbage_collector(serving, eve
             if await code(watch.read()) is grpc.StatusCode.OK:
                 assert calls()
                 watch.cancel()
-            await eventually(lambda: not calls())
+            await until(lambda: not calls())
         finally:
             gc.enable()

@@ -1,7 +1,7 @@
 """A fake coordinator behind real gRPC servers: one in-memory state, several nodes, lease expiry."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -89,14 +89,6 @@ class FakeCluster:
         self.expiry_task.cancel()
         for node in self.nodes:
             await node.stop()
-
-    async def until(self, condition: Callable[[], object]) -> None:
-        """Polls until `condition` holds."""
-        async with asyncio.timeout(TIMEOUT_S):
-            while True:
-                if condition():
-                    return
-                await asyncio.sleep(0.002)
 
     def count(self, kind: str, node: str = "") -> int:
         return sum(1 for where, what, _ in self.received if what == kind and node in ("", where))

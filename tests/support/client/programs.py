@@ -5,18 +5,9 @@ import signal
 import subprocess
 import sys
 import textwrap
-import time
 from contextlib import suppress
 
-from tests.support.client.fake_cluster import TIMEOUT_S
-
-
-def wait_for(condition, explain=str):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, explain()
-        time.sleep(0.01)
-    return result
+from tools.polling import wait_for
 
 
 class Program:

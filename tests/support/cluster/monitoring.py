@@ -9,9 +9,9 @@ from pathlib import Path
 import aiohttp
 
 from tests.support.requirements import find_program
+from tools.polling import eventually
 
 ALERTS = Path(__file__).parents[3] / "deploy/prometheus/alerts.yml"
-TIMEOUT_S = 60
 
 
 async def get(node, path):
@@ -20,14 +20,11 @@ async def get(node, path):
 
 
 async def until_page_has(node, path, text):
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            try:
-                if text in (await get(node, path))[1]:
-                    return
-            except aiohttp.ClientError:
-                pass  # The node is still starting.
-            await asyncio.sleep(0.1)
+    async def reached():
+        return text in (await get(node, path))[1]
+
+    # The node may still be starting.
+    await eventually(reached, interval_s=0.1, ignoring=(aiohttp.ClientError,))
 
 
 async def firing_alerts(cluster):

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -11,15 +11,10 @@ from coord.core.ids import NodeName
 from coord.engine.transport.peers import HelloCheck, PeerLinks
 from coord.net.addresses import split_address
 from coord.store.v1.peer_pb2 import Call, Envelope, Hello, Talk
+from tests.support.waiting import until
 
 N1, N2, N3 = (NodeName(f"n{i}") for i in (1, 2, 3))
 UNREACHABLE = "127.0.0.1:1"
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for.
-            await asyncio.sleep(0.002)
 
 
 class ConstantRandom:

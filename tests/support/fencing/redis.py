@@ -1,7 +1,6 @@
 """A private Redis server."""
 
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,6 +8,7 @@ from pathlib import Path
 import redis
 
 from tests.support.requirements import find_program, require
+from tools.polling import wait_for
 
 TIMEOUT_S = 60
 
@@ -21,16 +21,8 @@ def redis_server(folder: Path) -> Iterator[redis.Redis]:
     settings = ["--port", "0", "--unixsocket", "socket", "--save", "", "--daemonize", "no"]
     process = subprocess.Popen([server, *settings], cwd=folder, stdout=subprocess.DEVNULL)
     found = redis.Redis(unix_socket_path=str(folder / "socket"))
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            found.ping()
-            break
-        except redis.ConnectionError:
-            assert process.poll() is None
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
     try:
+        wait_for(found.ping, ignoring=(redis.ConnectionError,))
         yield found
     finally:
         found.close()

@@ -18,14 +18,9 @@ from coord.server.serve import start_server
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemRandomSource
+from tests.support.waiting import until
 
 NAMES = ("n1", "n2", "n3")
-
-
-async def until(condition):
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 -- there is no event to wait for
-            await asyncio.sleep(0.005)
 
 
 class PausableClock(SystemClock):

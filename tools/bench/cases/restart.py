@@ -19,6 +19,7 @@ from coord.client.witness import ask
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 from tools.bench.cluster import GROUP, TIMEOUT_S, start_cluster
+from tools.polling import eventually
 
 LEASE_MS = 10_000
 SETTINGS = """
@@ -108,11 +109,9 @@ async def _kill(agent_socket: str, target: str) -> tuple[float, float]:
 
 
 async def _until(agent_socket: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            try:
-                if reached(state := await ask(agent_socket, "status")):
-                    return state
-            except (Unavailable, KeyError):
-                pass  # It is starting.
-            await asyncio.sleep(POLL_S)
+    async def status() -> dict[str, Any] | None:
+        state = await ask(agent_socket, "status")
+        return state if reached(state) else None
+
+    starting = (Unavailable, KeyError)
+    return await eventually(status, timeout_s=TIMEOUT_S, interval_s=POLL_S, ignoring=starting)

@@ -29,6 +29,7 @@ from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
+from tools.polling import eventually
 
 MEMBERS = 10
 """Members per group."""
@@ -180,9 +181,7 @@ async def run_in_batches(calls: Iterable[Coroutine[Any, Any, object]]) -> None:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+    await eventually(condition, timeout_s=TIMEOUT_S, interval_s=0.01)
 
 
 class LagMonitor:
