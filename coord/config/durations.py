@@ -26,7 +26,11 @@ _CLOCK: Final = re.compile(r"(\d{1,9}):([0-5]\d):([0-5]\d(?:\.\d{1,9})?)")
 
 
 class InvalidDuration(ValueError):
-    """The message completes a sentence about the text, and ends with a remedy."""
+    """`cause` completes a sentence about the text."""
+
+    def __init__(self, cause: str, remedy: str) -> None:
+        super().__init__(f"{cause}; {remedy}")
+        self.cause, self.remedy = cause, remedy
 
 
 def parse_duration_ms(text: str) -> int:
@@ -42,29 +46,29 @@ def parse_duration_ms(text: str) -> int:
     elif clock := _CLOCK.fullmatch(words):
         words = "{}h{}m{}s".format(*clock.groups())
     elif "M" in text and re.fullmatch(r"[\d. wd]+m", words):
-        raise InvalidDuration("could mean minutes or months; write min, or a number of days")
+        raise InvalidDuration("could mean minutes or months", "write min, or a number of days")
     if not _PARTS.fullmatch(words):
-        raise InvalidDuration(_explain(words))
+        raise InvalidDuration(*_explain(words))
     parts = _PART.findall(words)
     if any(unit in _CALENDAR_UNITS for _, unit in parts):
-        raise InvalidDuration('has no fixed length; write a number of days, such as "30d"')
+        raise InvalidDuration("has no fixed length", 'write a number of days, such as "30d"')
     if any(unit not in _UNITS_MS for _, unit in parts):
-        raise InvalidDuration(f"is not a duration; {EXAMPLES}")
+        raise InvalidDuration("is not a duration", EXAMPLES)
     units = [_UNITS_MS[unit] for _, unit in parts]
     if units != sorted(set(units), reverse=True):
-        raise InvalidDuration(f"must name each unit once, the largest first; {EXAMPLES}")
+        raise InvalidDuration("must name each unit once, the largest first", EXAMPLES)
     return math.ceil(sum(Decimal(number) * _UNITS_MS[unit] for number, unit in parts))
 
 
-def _explain(words: str) -> str:
+def _explain(words: str) -> tuple[str, str]:
     if re.fullmatch(_NUMBER, words):
-        return f'has no unit; write for example "{words}s", "{words} min" or "{words}h"'
+        return "has no unit", f'write for example "{words}s", "{words} min" or "{words}h"'
     if re.search(r"\d,\d", words):
-        return 'has a comma in a number; write a decimal point, as in "1.5h", or "1500ms"'
+        return "has a comma in a number", 'write a decimal point, as in "1.5h", or "1500ms"'
     if clock := re.fullmatch(r"(\d{1,9}):(\d\d)", words):
         large, small = map(int, clock.groups())
-        return f'is ambiguous; write "{large}h{small}m" or "{large}m{small}s"'
-    return f"is not a duration; {EXAMPLES}"
+        return "is ambiguous", f'write "{large}h{small}m" or "{large}m{small}s"'
+    return "is not a duration", EXAMPLES
 
 
 def format_duration(ms: int) -> str:

@@ -143,8 +143,7 @@ def _read_config(top: Table, directory: Path, findings: Findings) -> Config | No
     )
     for table, (_, spec) in groups:
         for problem in validate_spec(spec, config.settings):
-            tokens = re.findall(r"\w+", problem)
-            table.error(next((token for token in tokens if token in table), "name"), problem)
+            table.error(problem.key, problem.message)
     if not findings.errors:
         sections = {table.name: table for table, _ in groups} | {"timing": timing_table}
         for constraint in analyze_timing(config, config.groups).violations:

@@ -160,8 +160,7 @@ class Table:
             try:
                 ms = 0 if allow_off and text.lower() == "off" else parse_duration_ms(text)
             except InvalidDuration as error:
-                cause, _, remedy = str(error).partition("; ")
-                raise _InvalidValue(f"{_brief(text)} {cause}", remedy) from None
+                raise _InvalidValue(f"{_brief(text)} {error.cause}", error.remedy) from None
             if not least_ms <= ms <= LONGEST_MS:
                 raise _InvalidValue(
                     f"must be between {format_duration(least_ms)} and ten years, not {text}"

@@ -11,7 +11,8 @@ CLUSTER_ID_KEY: Final = "coord-cluster-id-bin"
 CLUSTER_UID_KEY: Final = "coord-cluster-uid-bin"
 """A key of its own, because older nodes compare the whole value of the other with their ID."""
 FOREIGN: Final = "does not belong to the cluster"
-"""Only this text identifies an older node's refusal."""
+"""Older nodes send no `FOREIGN_FACT`, and older clients do not read it, so this text is fixed."""
+FOREIGN_FACT: Final = "foreign_cluster"
 
 
 def naming(cluster: ClusterIdentity) -> tuple[tuple[str, bytes], ...]:
@@ -34,8 +35,10 @@ def check_named(metadata: Iterable[tuple[str, str | bytes]], own: Settings) -> b
 
 def foreign_error() -> Unavailable:
     """It does not say which cluster this is, because the caller is not authenticated yet."""
-    return Unavailable(f"this node {FOREIGN} that the call names")
+    return Unavailable(f"this node {FOREIGN} that the call names", **{FOREIGN_FACT: "true"})
 
 
 def is_foreign_error(error: CoordError) -> bool:
-    return isinstance(error, Unavailable) and f"this node {FOREIGN}" in error.message
+    return isinstance(error, Unavailable) and (
+        FOREIGN_FACT in error.facts or f"this node {FOREIGN}" in error.message
+    )

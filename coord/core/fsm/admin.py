@@ -5,6 +5,7 @@ The messages here are stored in the replicated state and cannot be reworded (see
 
 from collections.abc import Collection
 from dataclasses import replace
+from typing import NamedTuple
 
 from coord.core import failsafe, schedule
 from coord.core.commands import (
@@ -59,54 +60,75 @@ def bootstrap(txn: Transaction, command: Found) -> Outcome:
     return Outcome()
 
 
-def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
-    """Returns a message for each problem with the spec. An empty list means that it is valid."""
+class SpecProblem(NamedTuple):
+    key: str
+    """The name of the setting to change, as in `GROUP_SETTINGS`."""
+    message: str
+    """May be stored in the replicated state, so it cannot be reworded."""
+
+
+def validate_spec(spec: GroupSpec, settings: Settings) -> list[SpecProblem]:
+    """Returns every problem with the spec. An empty list means that it is valid."""
     lease_ms = spec.lease_ms or settings.lease_default_ms
     checks = [
-        (1 <= spec.slots <= SLOTS_MAX, f"slots must be 1 to {SLOTS_MAX}, not {spec.slots}"),
         (
+            "slots",
+            1 <= spec.slots <= SLOTS_MAX,
+            f"slots must be 1 to {SLOTS_MAX}, not {spec.slots}",
+        ),
+        (
+            "lease",
             (not spec.lease_ms or lease_ms >= LEASE_MIN_MS) and lease_ms <= settings.lease_max_ms,
             f"lease must be {LEASE_MIN_MS} ms to {settings.lease_max_ms} ms, not {lease_ms} ms",
         ),
         (
+            "objective",
             not 0 < spec.objective_ms < lease_ms,
             f"an objective of {spec.objective_ms} ms cannot be met with a lease of {lease_ms} ms: "
             f"a crashed primary's lease has to run out first",
         ),
         (
+            "failsafe",
             not spec.failsafe_ms or spec.slots == 1,
             f"failsafe needs a group with one slot, not {spec.slots}",
         ),
         (
+            "failsafe",
             not 0 < spec.failsafe_ms <= lease_ms,
             f"failsafe must be longer than the lease of {lease_ms} ms, not {spec.failsafe_ms} ms",
         ),
-        (spec.release_timeout_ms > 0, "release_timeout must be above 0"),
+        ("release_timeout", spec.release_timeout_ms > 0, "release_timeout must be above 0"),
         (
+            "probe",
             PROBES.fullmatch(spec.probe) is not None,
             f'probe must be "ping", "tcp", "grpc" or "http:/PATH", not {spec.probe[:60]!r}',
         ),
     ]
-    problems = [message for valid, message in checks if not valid]
+    problems = [SpecProblem(key, message) for key, valid, message in checks if not valid]
     for setting in GROUP_SETTINGS:
         numeric = setting.kind in (SettingKind.INTEGER, SettingKind.DURATION)
         if not numeric or setting.name in ("slots", "lease", "release_timeout"):  # Checked above.
             continue
         value = getattr(spec, setting.attribute)
         if value < setting.minimum and value != setting.default:
-            problems.append(
+            message = (
                 f"{setting.name} must be at least {setting.minimum}, not {value}"
                 if setting.minimum
                 else f"{setting.attribute} must not be negative"
             )
+            problems.append(SpecProblem(setting.name, message))
     return problems
+
+
+def join_problems(problems: list[SpecProblem]) -> str:
+    return "; ".join(problem.message for problem in problems)
 
 
 def put_group(txn: Transaction, command: PutGroup) -> Outcome:
     state, name = txn.state, command.name
     problems = validate_spec(command.spec, state.settings)
     if problems:
-        return rejected("InvalidArgument", f"group '{name}': {'; '.join(problems)}")
+        return rejected("InvalidArgument", f"group '{name}': {join_problems(problems)}")
     group = state.groups.get(name)
     if command.generation == 0:
         is_waiting = group and group.deleting and group.failsafe and group.failsafe.former_term

@@ -77,8 +77,8 @@ def _check_valid(state: State, command: Configure, new: Settings) -> Outcome | N
         if problems := admin.validate_spec(spec, new):
             return rejected(
                 "InvalidArgument",
-                f"group '{name}' would become invalid: {'; '.join(problems)}; change it in the "
-                f"file, or first with: coordctl group set {name}",
+                f"group '{name}' would become invalid: {admin.join_problems(problems)}; change it "
+                f"in the file, or first with: coordctl group set {name}",
             )
     for wanted in command.groups:
         group = state.groups.get(wanted.name)

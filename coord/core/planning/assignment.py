@@ -40,6 +40,8 @@ class Choice:
     verdicts: tuple[Verdict, ...] = ()
     waiting: str = ""
     """Why some free slot was not granted. Empty if all were."""
+    full: bool = False
+    """The only reason is that all fit members are at their capacity."""
 
 
 def rank_for(
@@ -99,12 +101,15 @@ def choose(
         )
         for member in sorted(forced)
     ]
+    full = False
     if len(grants) < len(free):
-        waiting = assignment.waiting or (FULL if ranking.accepted else "no member is fit")
+        full = bool(ranking.accepted) and not assignment.waiting
+        waiting = FULL if full else assignment.waiting or "no member is fit"
     return Choice(
         grants=grants,
         verdicts=(*overridden, *(v for v in ranking.verdicts if v.member not in forced)),
         waiting=waiting,
+        full=full,
     )
 
 

@@ -1,5 +1,6 @@
 """Explains a group's state and answers what-if questions, for the log, CLI and dashboard."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from coord.core import failsafe
@@ -32,6 +33,7 @@ from coord.core.state import (
     Cause,
     Failback,
     Group,
+    Member,
     Session,
     Slot,
     Verdict,
@@ -111,8 +113,9 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary.append(f"{proposed[0].upper()}{proposed[1:]}")
     unfit = _find_unfit(group, ranking)
     summary += [_describe_unfit(member, why) for member, why in unfit.items()][:8]
-    summary += _describe_replication(view, group)[:8]
-    summary += _describe_probes(view, group)
+    members = view.state.members.get(group.name, {}).values()
+    summary += _describe_replication(view, members)[:8]
+    summary += _describe_probes(view, members)[:8]
     if objective := _describe_objective(view, group):
         summary.append(objective)
     return Explanation(
@@ -151,7 +154,7 @@ def _describe_failsafe(view: View, group: Group) -> list[str]:
 
 def _count_unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
     """How many of `count` slots get no successor. `choice` covers the first SLOTS_TRIED."""
-    if count <= SLOTS_TRIED or choice.waiting not in ("", FULL):
+    if count <= SLOTS_TRIED or (choice.waiting and not choice.full):
         return count - len(choice.grants)
     spare = sum(
         c.session.capacity - c.load if c.session.capacity else count for c in ranking.eligible
@@ -180,10 +183,10 @@ def _merge_verdicts(ranking: Ranking, unfit: dict[MemberId, str]) -> tuple[Verdi
     return (*verdicts, *(Verdict(member=m, reason=f"unfit: {why}") for m, why in unfit.items()))
 
 
-def _describe_replication(view: View, group: Group) -> list[str]:
+def _describe_replication(view: View, members: Iterable[Member]) -> list[str]:
     return [
         f"{member.id}: replication state {report.replication.summary()}."
-        for member in view.state.members.get(group.name, {}).values()
+        for member in members
         if (report := view.reports.get(member.session)) and report.replication
     ]
 
@@ -264,8 +267,7 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
         else:
             ahead = ", ".join(s.member for s in ranking.accepted[:index][:4])
             lines.append(f"{member} is eligible, and ranks after {ahead} ({verdict.reason}).")
-    details = _describe_replication(view, group) + _describe_probes(view, group)
-    lines += [line for line in details if line.startswith(f"{member}:")]
+    lines += _describe_replication(view, [record]) + _describe_probes(view, [record])
     successor = ranking.accepted[0].member if ranking.accepted else ""
     return Explanation(
         summary=tuple(lines), verdicts=_merge_verdicts(ranking, unfit), successor=successor
@@ -293,14 +295,13 @@ def _why_stays(view: View, group: Group, other: Session) -> str:
     return f"{owner.member} is alive, and a live primary is not replaced without a reason."
 
 
-def _describe_probes(view: View, group: Group) -> list[str]:
+def _describe_probes(view: View, members: Iterable[Member]) -> list[str]:
     """A line for each member whose address failed its last probe."""
-    members = view.state.members.get(group.name, {}).values()
     return [
         f"{member.id}: {view.probes[member.session].detail}, probed by the leader."
         for member in members
         if member.session in view.probes and not view.probes[member.session].ok
-    ][:8]
+    ]
 
 
 def _describe_objective(view: View, group: Group) -> str:
