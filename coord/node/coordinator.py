@@ -242,8 +242,7 @@ class Coordinator:
                 self._note_quorum()
             for listener in tuple(self._listeners):
                 listener(effects.events)
-        if self._replica.leader.fitness_changed:
-            self._replica.leader.fitness_changed = False
+        if effects.fitness_changed:
             self._report_due.set()
         if effects.checkpoint is not None:
             self.state_check.submit(effects.checkpoint)

@@ -8,7 +8,7 @@ not have to wait for a second lease either.
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
 from coord.core.commands import (
@@ -86,6 +86,19 @@ class Phase(IntEnum):
     """Runs the planner and proposes requests."""
 
 
+@dataclass(slots=True)
+class LeaderOutput:
+    """What the leader has to tell its node and the peers, apart from log entries."""
+
+    declined: list[tuple[Origin, str, CoordError]] = field(default_factory=list)
+    """Requests that were not proposed, by their ID."""
+    unknown_sessions: dict[Origin, list[SessionId]] = field(default_factory=dict)
+    decisions: list[str] = field(default_factory=list)
+    """Descriptions for the process log."""
+    fitness_changed: bool = False
+    """A member became fit or unfit."""
+
+
 class Leader:
     """The leader's state and duties during one Raft term. Every node has one; followers' are
     idle."""
@@ -103,15 +116,10 @@ class Leader:
         self.phase = Phase.FOLLOWING
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
-        self.fitness_changed = False
-        """A member became fit or unfit. The coordinator clears this and informs the peers."""
+        self._output = LeaderOutput()
         self._probes: dict[Handle, Probe] = {}
         self._progress = OwnerProgress()
         self._noop_index = LogIndex(0)
-        self.decisions: list[str] = []
-        """Descriptions of recent decisions, for the process log."""
-        self.declined: list[tuple[Origin, str, CoordError]] = []
-        self.unknown_sessions: dict[Origin, list[SessionId]] = {}
         self.peer_levels: dict[NodeName, int] = {}
         """The feature level that each connected peer supports."""
         self._raise_level_ms = 0
@@ -144,6 +152,11 @@ class Leader:
         """When `_propose_with_retry` proposes again; 0: nothing was proposed yet."""
         self._checked_ms = MonoMs(0)
         """When leases were last checked, on the lease clock."""
+
+    def take_output(self) -> LeaderOutput:
+        """Everything since the previous call."""
+        output, self._output = self._output, LeaderOutput()
+        return output
 
     # ---- leadership ----
 
@@ -182,7 +195,7 @@ class Leader:
         self.phase = Phase.FOLLOWING
         self._batch = RenewalBatch()
         for origin, request_id, _ in self._requests:
-            self.declined.append((origin, request_id, not_leader()))
+            self._output.declined.append((origin, request_id, not_leader()))
         self._early.clear()
         self._requests.clear()
         self._barriers.clear()
@@ -213,7 +226,7 @@ class Leader:
             self._raise_level(state, now_ms)
             return True
         if new:
-            self.decisions.append(
+            self._output.decisions.append(
                 f"the configured group '{new[0].name}' is in failsafe mode, and is created when "
                 f"every node has run with feature level {FAILSAFE_LEVEL}: start or upgrade them"
             )
@@ -254,7 +267,8 @@ class Leader:
                 if heartbeat.identity in ("", state.sessions[handle].identity):
                     self._batch.add((handle,), (heartbeat.sequence,), since_ms)
             elif self.phase is Phase.ACTIVE:
-                self.unknown_sessions.setdefault(origin, []).append(SessionId(heartbeat.session_id))
+                unknown = self._output.unknown_sessions.setdefault(origin, [])
+                unknown.append(SessionId(heartbeat.session_id))
         for reported in heartbeats.reports:
             self._record_report(state, Handle(reported.handle), reported.report)
         for taken in heartbeats.taken:
@@ -271,7 +285,7 @@ class Leader:
         self.reports[session.handle] = report
         group = state.groups[session.group]
         if bool(why_unfit(group, report)) != bool(why_unfit(group, previous or NO_REPORT)):
-            self.fitness_changed = True
+            self._output.fitness_changed = True
             self.planner.touch(session.group)
         if previous is None or previous.health != report.health:
             self.planner.touch(session.group)
@@ -325,12 +339,12 @@ class Leader:
     def add_request(self, origin: Origin, request_id: str, command: bytes) -> None:
         """Queues an encoded command, to be completed and proposed in the next step."""
         if self.phase is Phase.FOLLOWING:
-            self.declined.append((origin, request_id, not_leader()))
+            self._output.declined.append((origin, request_id, not_leader()))
         elif len(self._requests) >= REQUESTS_MAX:
             full = TooMuch(
                 f"{REQUESTS_MAX} requests are already queued at the leader; try again later"
             )
-            self.declined.append((origin, request_id, full))
+            self._output.declined.append((origin, request_id, full))
         else:
             self._requests.append((origin, request_id, command))
 
@@ -367,7 +381,9 @@ class Leader:
                             self._granted_ms[transition.group, move.slot, move.term] = since_ms
                 case Passed(tokens) if self.phase is Phase.COMMITTING and self._raft_term in tokens:
                     self.phase = Phase.ACTIVE
-                    self.decisions.append(f"this node leads, in raft term {self._raft_term}")
+                    self._output.decisions.append(
+                        f"this node leads, in raft term {self._raft_term}"
+                    )
                     self.planner.start(self.view(state))
                 case _:
                     pass
@@ -426,7 +442,7 @@ class Leader:
         self._checked_ms = self._leases.now_ms
         self._complete_requests(view, now_ms)
         for decision in self.planner.plan(view):
-            self.decisions.append(decision.message)
+            self._output.decisions.append(decision.message)
             self._record_decision(decision.command, now_ms)
             for part in _split_command(decision.command):
                 self._propose(part)
@@ -481,9 +497,9 @@ class Leader:
                     self._propose(part)
             except ValueError as error:
                 invalid = InvalidArgument(f"the leader cannot decode this command: {error}")
-                self.declined.append((origin, request_id, invalid))
+                self._output.declined.append((origin, request_id, invalid))
             except CoordError as error:
-                self.declined.append((origin, request_id, error))
+                self._output.declined.append((origin, request_id, error))
 
     def _check_space(self, state: State, request_id: str) -> None:
         """A request that was applied before passes, so that its sender learns the outcome."""
@@ -509,7 +525,9 @@ class Leader:
         try:
             self._engine.propose(encode_command(command))
         except TooMuch as error:
-            self.decisions.append(f"a {type(command).__name__} could not be proposed: {error}")
+            self._output.decisions.append(
+                f"a {type(command).__name__} could not be proposed: {error}"
+            )
 
     # ---- time ----
 

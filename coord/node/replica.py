@@ -32,7 +32,7 @@ from coord.errors import (
 from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
-from coord.node.leader import Leader, Phase
+from coord.node.leader import Leader, LeaderOutput, Phase
 from coord.node.pending import PendingRequests
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
@@ -84,6 +84,8 @@ class Effects:
     checkpoint: State | None = None
     """A copy of the state at a checkpoint, to be compared with the other nodes'."""
     decisions: list[str] = field(default_factory=list)
+    fitness_changed: bool = False
+    """On the leader: a member became fit or unfit, and the peers must be told."""
 
 
 class Replica:
@@ -397,14 +399,14 @@ class Replica:
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()
-        if self.leader.declined or self.leader.unknown_sessions:
-            self._send_declines()
+        output = self.leader.take_output()
+        self._send_declines(output)
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
         effects.outbox += self._outbox
         self._outbox = []
         effects.failed, self._failed = self._failed, []
         effects.unknown_sessions, self._unknown_sessions = self._unknown_sessions, []
-        effects.decisions, self.leader.decisions = self.leader.decisions, []
+        effects.decisions, effects.fitness_changed = output.decisions, output.fitness_changed
         if ready.committed and not self._saving:
             effects.snapshot_job = self._start_snapshot(ready.committed[-1])
         return effects
@@ -415,10 +417,9 @@ class Replica:
                 return self._engine.status().commit_index - self.state.applied <= CHECKPOINT_MAX_AGE
         return False
 
-    def _send_declines(self) -> None:
+    def _send_declines(self, output: LeaderOutput) -> None:
         """Returns declined requests and unknown sessions to the nodes that sent them."""
-        declined, self.leader.declined = self.leader.declined, []
-        for origin, request_id, error in declined:
+        for origin, request_id, error in output.declined:
             if origin is None:
                 self._on_declined(request_id, error)
             else:
@@ -426,8 +427,7 @@ class Replica:
                     request_id=request_id, error=type(error).__name__, message=error.message
                 )
                 self._send(origin, peer_pb2.Talk(declined=refusal))
-        unknown, self.leader.unknown_sessions = self.leader.unknown_sessions, {}
-        for origin, sessions in unknown.items():
+        for origin, sessions in output.unknown_sessions.items():
             if origin is None:
                 self._unknown_sessions += sessions
             else:
