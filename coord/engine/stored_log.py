@@ -25,7 +25,7 @@ def tail_of(journal: Journal, after: int) -> LogTail:
         return LogTail((), 0)
     entries = [
         Entry(LogIndex(index), raft_term, command_of(stored))
-        for stored, index, raft_term in journal[max(0, after + 1 - journal[0][1]) :]
+        for stored, index, raft_term in journal[max(0, after + 1 - journal.first_index) :]
     ]
     return LogTail(entries, journal[-1][2])
 

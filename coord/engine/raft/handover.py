@@ -119,7 +119,7 @@ class Handover:
         own_ms, replicator = self._health.sync_ms, self._replicator
         if own_ms < self._settings.election_min_ms / 2:
             return []  # It is full, but not slow.
-        last = (replicator.core.term(), replicator.journal[-1][1])
+        last = (replicator.core.term(), replicator.journal.last_index)
         delays_ms = {
             peer: max(self.peers[peer].ack_ms, self.peers[peer].sync_ms)
             for peer in self._voters()

@@ -82,7 +82,7 @@ class Replicator:
         """Completes construction. The core is created second, because it refers to this object."""
         self.core = self.elections.core = self.sender.core = core
         self._sync_members(Roster())
-        self._start_index = LogIndex(0 if self.journal.abstaining else self.journal[-1][1])
+        self._start_index = LogIndex(0 if self.journal.abstaining else self.journal.last_index)
 
     # ---- a step ----
 
@@ -308,7 +308,7 @@ class Replicator:
 
     def _check_rollback(self, raft_term: int, acked_index: int) -> None:
         if self.membership.since != UNKNOWN:  # Otherwise the leader means this node's predecessor.
-            validation.check_rollback(self.journal[-1][1], self._term(), acked_index, raft_term)
+            validation.check_rollback(self.journal.last_index, self._term(), acked_index, raft_term)
 
     def _follow(self, leader: NodeName, raft_term: int, match: validation.LogMatch | None) -> None:
         self.elections.on_leader_contact(leader)
@@ -340,7 +340,7 @@ class Replicator:
             sent = progress.take_part(reply.sequence) or sent
         if sent is not None:
             self.sender.on_reply(peer, progress, sent, reply)
-        if self.core.next_index(peer) <= self.journal[-1][1] or self.sender.sends_ahead:
+        if self.core.next_index(peer) <= self.journal.last_index or self.sender.sends_ahead:
             self._replied[peer] = None
 
     # ---- heartbeat fast path ----
@@ -402,7 +402,7 @@ class Replicator:
             and progress is not None
             and self.transferee is None
             and not self.sender.sends_ahead
-            and core.next_index(peer) > self.journal[-1][1]
+            and core.next_index(peer) > self.journal.last_index
             and self.membership.accepts_reply(peer, message.since)
         )
 
@@ -424,7 +424,7 @@ class Replicator:
             for peer in self._recent(self.membership.voters, self._reply_timeout_s())
             if to in (None, peer)
             and self.core.is_connected(peer)
-            and self.core.match_index(peer) >= self.journal[0][1]
+            and self.core.match_index(peer) >= self.journal.first_index
         ]
         if not eligible:
             return False
@@ -442,7 +442,7 @@ class Replicator:
             return
         if not self.core.is_leader() or now_s >= self._transfer_deadline_s:
             self.transferee = None
-        elif self.core.match_index(self.transferee) == self.journal[-1][1]:
+        elif self.core.match_index(self.transferee) == self.journal.last_index:
             self._send(self.transferee, timeout_now=peer_pb2.TimeoutNow())
 
     # ---- snapshots ----
@@ -513,9 +513,9 @@ class Replicator:
             role=role,
             leader=leader,
             raft_term=self.core.term(),
-            last_index=LogIndex(self.journal[-1][1]),
+            last_index=LogIndex(self.journal.last_index),
             commit_index=LogIndex(self.core.commit_index()),
-            first_index=LogIndex(self.journal[0][1]),
+            first_index=LogIndex(self.journal.first_index),
             noop_index=LogIndex(self.core.noop_index()),
             quorum=self._has_quorum(self._reply_timeout_s()) if leads else has_contact,
             peers=tuple(

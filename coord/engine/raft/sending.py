@@ -164,7 +164,11 @@ class Sender:
 
     def _send_entries(self, peer: NodeName, progress: Progress) -> None:
         journal, window, urgent = self._journal, progress.window, self._urgent_bytes
-        next_index, first, last = self.core.next_index(peer), journal[0][1], journal[-1][1]
+        next_index, first, last = (
+            self.core.next_index(peer),
+            journal.first_index,
+            journal.last_index,
+        )
         if progress.large_entry and progress.large_entry.index != next_index:
             progress.large_entry = None
         while next_index <= last and not progress.full and not progress.large_entry:
@@ -192,7 +196,7 @@ class Sender:
         """The request to send ahead, for a follower that has been sent the whole log."""
         if not (self._held and progress.takes_parts):
             return None
-        if self.core.next_index(peer) <= self._journal[-1][1]:
+        if self.core.next_index(peer) <= self._journal.last_index:
             return None
         if peer not in self._ahead:
             self._ahead[peer] = EntrySender((COMMAND + self._held[0][1], NOT_APPENDED, 0))
@@ -206,7 +210,7 @@ class Sender:
     def _send_append(
         self, peer: NodeName, sequence: int, entries: Iterable[LogEntry] = (), **fields: Any
     ) -> None:
-        previous = self._journal[self.core.next_index(peer) - 1 - self._journal[0][1]]
+        previous = self._journal[self.core.next_index(peer) - 1 - self._journal.first_index]
         append = peer_pb2.Append(
             previous_index=previous[1],
             previous_term=previous[2],
@@ -224,7 +228,7 @@ class Sender:
     def _snapshot_for(self, peer: NodeName, progress: Progress) -> SnapshotSender | None:
         """The transfer that the follower needs; None: it gets entries."""
         next_index, newest = self.core.next_index(peer), self._newest_snapshot()
-        is_compacted = next_index <= self._journal[0][1]
+        is_compacted = next_index <= self._journal.first_index
         if newest is None:
             if is_compacted:
                 raise BrokenInvariant(
@@ -256,7 +260,7 @@ class Sender:
 
     def _prefers_log(self, next_index: int, newest: OutgoingSnapshot) -> bool:
         """Whether the entries from this one to the snapshot's last are the better way there."""
-        first = self._journal[0][1]
+        first = self._journal.first_index
         if next_index <= first:
             return False
         entries = self._journal[next_index - first : newest.snapshot.index + 1 - first]

@@ -284,7 +284,7 @@ class Stepper(ABC):
                 self._replicator.installed = None
             self._journal.since = self._replicator.since
             self._journal.sync()
-            self._synced = (self._replicator.core.term(), self._journal[-1][1])
+            self._synced = (self._replicator.core.term(), self._journal.last_index)
             self._health.end_sync()
             for _, message in self._unsynced_outbox:
                 self._add_grade(message)
@@ -297,7 +297,7 @@ class Stepper(ABC):
     def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
         self._health.poll()
         successor = self._hand_over() if self._leadership.is_leader else None
-        last = (self._leadership.raft_term, self._journal[-1][1])
+        last = (self._leadership.raft_term, self._journal.last_index)
         if successor is None or self._handover.peers[successor].acked != last:
             return []
         message = peer_pb2.Raft(
@@ -432,13 +432,15 @@ class Stepper(ABC):
         covered = min(self._compact_to, saved.snapshot.index)
         self._compact_to = 0
         # The library always needs the entry before the snapshot's last one.
-        position = covered - 1 - self._journal[0][1]
+        position = covered - 1 - self._journal.first_index
         last = position - self._settings.tail_kept + 1
         bytes_left = self._settings.tail_bytes // (LOW_SPACE_SHARE if self.low_on_space else 1)
         while position > max(0, last) and bytes_left > 0:
             position -= 1
             bytes_left -= len(self._journal[position][0])
-        position = min(position, self._replicator.oldest_needed(covered) - self._journal[0][1])
+        position = min(
+            position, self._replicator.oldest_needed(covered) - self._journal.first_index
+        )
         if position > COMPACT_PER_STEP:
             position, self._compact_to = COMPACT_PER_STEP, covered  # The next step continues.
         if position > 0:

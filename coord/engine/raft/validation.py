@@ -173,7 +173,7 @@ def reconcile(journal: Journal, snapshot: Snapshot | None) -> None:
     installation of a leader's snapshot, and the old log is discarded. Raises StorageError if
     entries between the two are missing.
     """
-    first = journal[0][1] if len(journal) else None
+    first = journal.first_index if len(journal) else None
     if snapshot is None:
         if first is not None and first > 1:
             raise StorageError(

@@ -123,6 +123,16 @@ class Journal:
         self._quiet = False
         self._failure: StorageError | None = None
 
+    @property
+    def first_index(self) -> int:
+        """The log index of the oldest entry. Raises IndexError if there is none."""
+        return self._entries[0][1]
+
+    @property
+    def last_index(self) -> int:
+        """The log index of the newest entry. Raises IndexError if there is none."""
+        return self._entries[-1][1]
+
     # ---- PySyncObj's journal interface ----
 
     def __len__(self) -> int:
