@@ -3,14 +3,14 @@
 Their hierarchy:
 
     CoordError
-    ├── Rejected            nothing changed, and a retry gives the same result
+    ├── Rejected            nothing changed; except for TooMuch, a retry gives the same result
     │   ├── InvalidArgument     the request is malformed
     │   ├── NotFound            no such group, member, slot or session
     │   ├── AlreadyExists       the name is taken, or the member is live elsewhere
     │   ├── Conflict            the current state does not allow the operation
     │   ├── PermissionDenied    the caller lacks the permission
     │   ├── Unauthenticated     the caller has no valid credentials
-    │   ├── TooMuch             a size, rate or count limit was reached
+    │   ├── TooMuch             a size, rate or count limit was reached; may be retried later
     │   ├── StaleTerm           a newer primary exists (raised by a fencing guard)
     │   └── SessionLost         the session has ended; the member must open a new one
     ├── Unavailable         nothing changed: retry, on this node or another
@@ -78,6 +78,9 @@ class Unauthenticated(Rejected):
 
 
 class TooMuch(Rejected):
+    """A limit was reached. Unlike other rejections it may be retried after a pause, because limits
+    on rates, queues and disk space pass. A request that is too large fails again."""
+
     code = "RESOURCE_EXHAUSTED"
 
 
