@@ -6,8 +6,8 @@ import json
 import logging
 from pathlib import Path
 
-from coord.client.registration import replace_file
 from coord.client.transport.directory import NodeDirectory
+from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")
 
@@ -32,6 +32,7 @@ async def keep_saved(state: Path, directory: NodeDirectory) -> None:
         await changed.wait()
         changed.clear()
         try:
-            await asyncio.to_thread(replace_file, state / FILE, json.dumps(directory.snapshot()))
+            content = json.dumps(directory.snapshot()).encode()
+            await asyncio.to_thread(write_atomically, state / FILE, content)
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
             log.warning("cannot write %s: %s", state / FILE, error)

@@ -6,7 +6,6 @@ they do not know.
 """
 
 import json
-from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -15,7 +14,8 @@ from typing import Any
 
 from coord.core.state import State
 from coord.errors import Conflict, StorageError
-from coord.system import SystemClock, SystemDisk, SystemRandomSource
+from coord.system import SystemClock, SystemDisk
+from coord.system.files import write_atomically
 from coord.wire.states import decode_state
 
 FORMAT = "coord backup 1"
@@ -55,7 +55,7 @@ def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
     if backup.stale_source:
         _check_not_older(file, backup)
         header["source"] = backup.stale_source[-MAX_SOURCE_LENGTH:]
-    _write_atomically(file, json.dumps(header).encode() + b"\n" + backup.state)
+    _write_file(file, json.dumps(header).encode() + b"\n" + backup.state)
     return header
 
 
@@ -79,20 +79,13 @@ def _check_not_older(file: Path, backup: Backup) -> None:
         )
 
 
-def _write_atomically(file: Path, content: bytes) -> None:
+def _write_file(file: Path, content: bytes) -> None:
     """Write the file atomically and durably, readable only by its owner."""
-    temporary = f".{file.name}.{SystemRandomSource().token(4).hex()}"
-    with closing(SystemDisk(file.absolute().parent)) as disk:
-        try:
-            disk.append(temporary, content)
-            disk.sync(temporary)
-            disk.rename(temporary, file.name)
-            disk.sync_names()
-        except OSError as error:
-            raise StorageError(f"{file} cannot be written: {error.strerror}") from error
-        finally:
-            with suppress(OSError):
-                disk.remove(temporary)
+    SystemDisk(file.absolute().parent).close()  # Creates the directory.
+    try:
+        write_atomically(file, content, shared_directory=True)
+    except OSError as error:
+        raise StorageError(f"{file} cannot be written: {error.strerror}") from error
 
 
 def read_backup(file: Path) -> tuple[dict[str, Any], State]:

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import threading
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
 from coord.logqueue import sdk_logger
 from coord.ports import RandomSource
+from coord.system.files import write_atomically
 
 log = sdk_logger("coord.client.joining")  # Logger names are public and do not follow file names.
 
@@ -178,22 +178,6 @@ class Registration:
 
     def _write(self, path: Path, text: str) -> None:
         if text:
-            replace_file(path, text)
+            write_atomically(path, text.encode())
         else:
             path.unlink(missing_ok=True)
-
-
-def replace_file(path: Path, text: str) -> None:
-    """Writes a private file. A power loss leaves the old or the new text. Raises OSError."""
-    temporary = path.with_name(path.name + ".new")
-    temporary.unlink(missing_ok=True)
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)

@@ -11,7 +11,6 @@ Any other CA works too, as long as it issues certificates with the nodes' names 
 
 import ipaddress
 import os
-import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -30,6 +29,7 @@ from coord.config.cert_checks import find_problems as find_problems
 from coord.config.chains import is_signed_by, parse
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
+from coord.system.files import write_atomically
 
 AUTHORITY: Final = "ca"
 """Base name of the CA's files. ca.crt is public. ca.key is secret: it can issue node
@@ -237,13 +237,7 @@ def _write_bundle(folder: Path, authorities: Iterable[x509.Certificate]) -> Path
 def _replace(path: Path, data: bytes, mode: int) -> None:
     """Readers see the old or the new content, also after a crash."""
     try:
-        descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fchmod(descriptor, mode)
-            os.fsync(descriptor)
-        Path(temporary).replace(path)
+        write_atomically(path, data, mode=mode, shared_directory=True)
     except OSError as error:
         raise ConfigError(f"cannot write {path}: {error.strerror}") from None
 

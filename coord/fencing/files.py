@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from coord.errors import CoordError, InvalidArgument, Unavailable
-from coord.fencing.term_file import sync_directory
 from coord.fencing.terms import TERM_DIGITS, require_term, stale_term_error
 from coord.system import SystemRandomSource
+from coord.system.files import sync_path
 
 CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 ATTEMPTS_MAX: Final = 100
@@ -55,7 +55,7 @@ class FileGuard:
                 os.fsync(descriptor)
             with self._checked(target, term):
                 temporary.replace(target)
-                sync_directory(target.parent)
+                sync_path(target.parent)
         finally:
             temporary.unlink(missing_ok=True)
 
@@ -109,7 +109,7 @@ def _record_term(path: Path, term: int, resource: str) -> None:
         raise stale_term_error(resource, term, newest)
     if term > newest:
         _sibling(path, f"term-{term:0{TERM_DIGITS}d}").touch()
-        sync_directory(path.parent)  # The new mark must be there before the old one goes.
+        sync_path(path.parent)  # The new mark must be there before the old one goes.
         for match in matches:
             if int(match[1] or match[2]) < term:
                 with suppress(FileNotFoundError, PermissionError):

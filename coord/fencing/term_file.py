@@ -20,6 +20,8 @@ from typing import Final
 from urllib.parse import quote
 
 from coord.errors import StorageError
+from coord.system.files import sync_path
+from coord.system.process import process_stat
 
 RECORD: Final = struct.Struct(">QQ")
 RECORD_LOCK: Final = 0
@@ -119,20 +121,12 @@ def open_terms(group: str, directory: str | Path | None) -> TermFile:
         ) from error
 
 
-def sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def _open(path: Path) -> TermFile:
     with MUTEX:
         if path not in _opened or not path.exists():
             path.parent.mkdir(parents=True, exist_ok=True)
             _opened[path] = TermFile(os.open(path, os.O_RDWR | os.O_CREAT, 0o666))
-            sync_directory(path.parent)
+            sync_path(path.parent)
         return _opened[path]
 
 
@@ -142,17 +136,11 @@ def _server_id() -> str | None:
     worker = multiprocessing.current_process().name != "MainProcess"
     parent, started = os.getppid(), 0
     try:
-        worker = worker or bool(_stat_field("self", 9) & PF_FORKNOEXEC)
-        started = _stat_field(str(parent), 22)
+        worker = worker or bool(process_stat().flags & PF_FORKNOEXEC)
+        started = process_stat(parent).start_time
     except (FileNotFoundError, PermissionError):
         pass  # There is no /proc, or it hides other users' processes.
     return f"{parent}-{started}" if worker else None
-
-
-def _stat_field(process: str, number: int) -> int:
-    """Fields are numbered as in proc(5)."""
-    after_name = Path("/proc", process, "stat").read_bytes().rpartition(b")")[2]
-    return int(after_name.split()[number - 3])
 
 
 def _volatile_directory() -> Path:

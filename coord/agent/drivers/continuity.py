@@ -11,14 +11,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.system.process import boot_id
+
 FILE: Final = "coord.verified"
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 TOLERANCE_NS: Final = 50_000_000
 """The allowed difference between the file's change time and the time stored in it."""
 
 
 def _identity(status: os.stat_result) -> str:
-    text = f"{BOOT_ID.read_text()} {status.st_dev} {status.st_ino}"
+    # Earlier releases hash the newline too.
+    text = f"{boot_id()}\n {status.st_dev} {status.st_ino}"
     return hashlib.sha256(text.encode()).hexdigest()
 
 

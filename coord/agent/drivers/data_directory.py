@@ -31,6 +31,7 @@ from coord.agent.drivers.storage.replacement import NEW, SEALED, Replacement
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError, Unavailable
+from coord.net.addresses import split_host_port
 
 __all__ = [
     "MYSQL",
@@ -97,8 +98,8 @@ class DataDirectory:
         self, processes: GuardianClient, target: Path, primary: str, environment: Mapping[str, str]
     ) -> None:
         """Raises Unavailable if it fails."""
-        host, _, port = primary.rpartition(":")
-        values = {"target": str(target), "host": host.strip("[]"), "port": port}
+        host, port = split_host_port(primary)
+        values = {"target": str(target), "host": host, "port": port}
         values["user"] = self._settings.role
         argv, variables = self._settings.clone_command, dict(environment)
         for name, value in values.items():

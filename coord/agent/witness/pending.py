@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from coord.agent.witness.registry import MonitoredMember
-from coord.client.registration import replace_file
+from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent.reports")
 
@@ -40,7 +40,7 @@ def keep(state: Path, member: MonitoredMember) -> bool:
             own = sum(name.startswith(prefix) for name in names)
             if own >= PER_MEMBER_MAX or len(names) >= PENDING_MAX:
                 return False
-            replace_file(path, json.dumps(fields))
+            write_atomically(path, json.dumps(fields).encode())
         return True
     except OSError as error:
         log.warning("cannot keep the exit report for %s/%s: %s", member.group, member.member, error)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from coord.agent.process import procfs
+from coord.system.process import boot_id
 
 FILE = "wards.json"
 """The file name and its "wards" key are part of the format. A ward is a monitored member."""
@@ -43,7 +44,7 @@ class MonitoredMember:
 def host_identity(directory: Path) -> dict[str, str]:
     """Identifies the boot, pid namespace and directory for which a file is valid. Raises
     OSError."""
-    boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    boot = boot_id()
     # Containers, and VMs restored from one memory snapshot, share a boot id.
     stat = directory.stat()
     origin = [os.uname().nodename, f"{stat.st_dev}:{stat.st_ino}"]

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from coord.system.process import process_stat
+
 CHILDREN = "/proc/thread-self/children"
 
 
@@ -79,14 +81,11 @@ def _group_by_parent() -> dict[int, list[Process]]:
 
 
 def _read_status(pid: int) -> tuple[Process, int] | None:
-    """A running process and its parent's PID. See proc_pid_stat(5)."""
+    """A running process and its parent's PID."""
     try:
-        with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
-            fields = file.read().rpartition(b")")[2].split()
-        state, parent, threads, start_time = fields[0], fields[1], fields[17], fields[19]
-    except (OSError, IndexError):
+        stat = process_stat(pid)
+    except OSError:
         return None
-    # The state is that of the first thread, which others may outlive.
-    if state in b"ZX" and int(threads) <= 1:
+    if stat.state in "ZX" and stat.threads <= 1:
         return None
-    return Process(pid, int(start_time)), int(parent)
+    return Process(pid, stat.start_time), stat.parent

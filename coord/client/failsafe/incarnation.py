@@ -13,12 +13,11 @@ import hashlib
 import os
 import socket
 from contextlib import suppress
-from pathlib import Path
 from weakref import WeakSet
 
 from coord.ports import RandomSource
+from coord.system.process import boot_id
 
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK_NAMESPACE = "/proc/thread-self/ns/net"
 
 _sockets: WeakSet[socket.socket] = WeakSet()
@@ -42,7 +41,7 @@ class Incarnation:
 
     def _bind(self, member: str) -> str:
         # The bound socket keeps the namespace alive, so its number is not reused meanwhile.
-        place = f"{BOOT_ID.read_text().strip()}/{os.stat(NETWORK_NAMESPACE).st_ino}"
+        place = f"{boot_id()}/{os.stat(NETWORK_NAMESPACE).st_ino}"
         name = hashlib.sha256(f"{place}/{member}".encode()).hexdigest()[:32]
         self._socket = socket.socket(socket.AF_UNIX)
         _sockets.add(self._socket)

@@ -16,6 +16,7 @@ from coord.agent.drivers.postgres.configuration import MANAGED_CONF, Configurati
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.net.addresses import split_host_port
 
 log = logging.getLogger("coord.agent")
 
@@ -127,9 +128,9 @@ def patroni_member_slots(data: Path) -> list[str]:
 
 
 async def _resolve(address: str) -> set[object]:
-    host, _, port = address.rpartition(":")
+    host, port = split_host_port(address)
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host.strip("[]"), port)
+        found = await asyncio.get_running_loop().getaddrinfo(host, port)
     except (OSError, ValueError):
         return set()
     return {one[4] for one in found}

@@ -16,6 +16,7 @@ from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.errors import Unavailable
+from coord.net.addresses import split_host_port
 
 log = logging.getLogger("coord.agent")
 
@@ -55,10 +56,10 @@ class Connector:
 
     def conninfo(self, address: str, **overrides: str) -> str:
         """The libpq connection string. An empty override removes the parameter."""
-        host, _, port = address.rpartition(":")
+        host, port = split_host_port(address)
         offered = "require" if self.offers_tls(address) else ""
         values = {
-            "host": host.strip("[]"),
+            "host": host,
             "port": port,
             "user": self._settings.role,
             "password": self._settings.password,

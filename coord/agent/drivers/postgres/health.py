@@ -10,6 +10,7 @@ from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.errors import CoordError
 from coord.ports import Clock, NodeMs
+from coord.system.process import process_stat
 
 log = logging.getLogger("coord.agent")
 
@@ -108,20 +109,19 @@ class RecoveryProgress:
     def _sample(self) -> dict[int, tuple[bytes, int, int]]:
         """Maps each pid to its position in the work, its bytes of I/O and its CPU ticks."""
         try:
-            postmaster = (self._data / PID_FILE).read_bytes().split()[0]
-        except (OSError, IndexError):
+            postmaster = int((self._data / PID_FILE).read_bytes().split()[0])
+        except (OSError, IndexError, ValueError):
             return {}
         found = {}
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError, IndexError):
-                stat = (process / "stat").read_bytes().rpartition(b")")[2].split()
-                title = (process / "cmdline").read_bytes() if stat[1] == postmaster else b""
+                stat = process_stat(process.name)
+                title = (process / "cmdline").read_bytes() if stat.parent == postmaster else b""
                 if re.search(rb": (startup|checkpointer)\b", title):
-                    ticks = int(stat[11]) + int(stat[12])
                     found[int(process.name)] = (
                         _position(process, title),
                         _io_bytes(process),
-                        ticks,
+                        stat.cpu_ticks,
                     )
         return found
 

@@ -15,6 +15,7 @@ from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError, Unavailable
+from coord.net.addresses import split_host_port
 
 log = logging.getLogger("coord.agent")
 
@@ -73,8 +74,8 @@ class EffectiveSettings:
         An empty `primary` means that the server should follow no server.
         """
         slot = slot_of(member) if primary else ""
-        host, _, port = primary.rpartition(":")
-        wanted = [host.strip("[]"), port, slot + (NOSYNC_SUFFIX if nosync and slot else "")]
+        host, port = split_host_port(primary)
+        wanted = [host, port, slot + (NOSYNC_SUFFIX if nosync and slot else "")]
         try:
             conninfo = conninfo_to_dict(self.values["primary_conninfo"])
         except psycopg.Error:

@@ -38,6 +38,7 @@ from coord.agent.drivers.storage.layout import (
 )
 from coord.agent.drivers.storage.set_aside import DATA, REPLACED, WAL, SetAside
 from coord.errors import StorageError
+from coord.system.process import boot_id
 
 LIVE, NEW, EDIT, SCRATCH = "", "new", "edit", "tmp"
 JOURNAL: Final = "journal.json"
@@ -47,7 +48,6 @@ SEALED: Final = "sealed"
 """new/ is complete."""
 FINGERPRINT: Final = "fingerprint.json"
 """The fingerprint of edit/ before the tool started. Absent: edit/ is consistent."""
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def _at(volume: Volume, area: str) -> Path:
@@ -218,7 +218,9 @@ class Replacement:
 
     def _fingerprint(self) -> str:
         """Includes the boot: after a power loss, a file may have new contents and its old time."""
-        digest = hashlib.sha256(BOOT_ID.read_bytes() if BOOT_ID.exists() else b"")
+        digest = hashlib.sha256()
+        with suppress(FileNotFoundError):
+            digest.update(f"{boot_id()}\n".encode())  # Earlier releases hash the newline too.
         for volume in self._volumes():
             for entry in self._database(volume, EDIT):
                 if "pg_wal" in (entry.name, volume.link):
