@@ -1,6 +1,7 @@
 """The real clock, random source and disk."""
 
 import os
+import stat
 import subprocess
 import sys
 import threading
@@ -10,6 +11,8 @@ import pytest
 
 from coord.errors import StorageError
 from coord.system import SystemClock, SystemDisk, SystemRandomSource
+from coord.system.files import write_atomically
+from coord.system.process import process_stat
 
 MS = 1_000_000
 
@@ -148,3 +151,55 @@ def test_the_error_for_an_unusable_directory_gives_the_remedy(tmp_path: Path) ->
     (tmp_path / "file").write_text("in the way")
     with pytest.raises(StorageError, match=r"cannot be opened.*storage\.dir"):
         SystemDisk(tmp_path / "file" / "data")
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_an_atomic_write_syncs_the_file_and_then_its_new_name(tmp_path, monkeypatch, shared):
+    path, synced = tmp_path / "file", []
+    path.write_text("old")
+    monkeypatch.setattr(
+        os,
+        "fsync",
+        lambda fd: synced.append((stat.S_ISDIR(os.fstat(fd).st_mode), path.read_text())),
+    )
+    umask = os.umask(0o077)
+    try:
+        write_atomically(path, b"new", mode=0o640, shared_directory=shared)
+    finally:
+        os.umask(umask)
+    assert synced == [(False, "old"), (True, "new")]
+    assert (stat.S_IMODE(path.stat().st_mode), list(tmp_path.iterdir())) == (0o640, [path])
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_file_named_like_the_temporary_one_survives_only_in_a_shared_directory(tmp_path, shared):
+    other, leftover = tmp_path / "other", tmp_path / "file.new"
+    other.write_text("other")
+    leftover.symlink_to(other)
+    write_atomically(tmp_path / "file", b"new", shared_directory=shared)
+    assert (leftover.exists(), other.read_text()) == (shared, "other")
+
+
+def test_a_failed_atomic_write_leaves_no_temporary_file(tmp_path):
+    (tmp_path / "directory").mkdir()
+    with pytest.raises(IsADirectoryError):
+        write_atomically(tmp_path / "directory", b"new")
+    assert os.listdir(tmp_path) == ["directory"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+def test_an_atomic_write_sets_the_owner(tmp_path):
+    write_atomically(tmp_path / "file", b"", owner=(12, 34))
+    found = (tmp_path / "file").stat()
+    assert (found.st_uid, found.st_gid) == (12, 34)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_a_program_name_cannot_shift_the_fields_of_a_process(tmp_path):
+    (program := tmp_path / "a) Z 1 (b").symlink_to("/bin/sh")
+    with subprocess.Popen([program], stdin=subprocess.PIPE) as child:
+        found = process_stat(child.pid)
+    assert (found.parent, found.threads) == (os.getpid(), 1)
+    assert found.start_time >= process_stat().start_time > 0
+    with pytest.raises(FileNotFoundError):
+        process_stat(child.pid)

@@ -14,7 +14,6 @@ import coord
 from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
-from coord.client.failsafe import incarnation
 from coord.daemon.local import LocalCluster, spawn
 from tests.support.agent.group import TIMEOUT_S, AgentGroup
 from tests.support.cluster.failsafe import SERVICE, group, read_group, until_ready
@@ -50,7 +49,7 @@ def reboot(tmp_path, monkeypatch):
 
     def change():
         (tmp_path / "boot_id").write_text(os.urandom(8).hex())
-        monkeypatch.setattr(incarnation, "BOOT_ID", tmp_path / "boot_id")
+        monkeypatch.setattr("coord.system.process.BOOT_ID", tmp_path / "boot_id")
 
     return change
 

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 from hashlib import sha256
 from pathlib import Path
 
@@ -10,7 +11,6 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.core.state import Settings, State
 from coord.errors import PermissionDenied, Unavailable
-from coord.system import SystemDisk
 from coord.wire.states import encode_state
 
 FILE = Path("one.backup")
@@ -111,7 +111,7 @@ def test_a_full_disk_leaves_only_the_earlier_backup(save, monkeypatch):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     save(reply("n1", 1), reply("n2", 1))
-    monkeypatch.setattr(SystemDisk, "sync", full)
+    monkeypatch.setattr(os, "fsync", full)
     assert "No space left" in save(reply("n1", 2), reply("n2", 2), "--force").stderr
     assert (header()["applied_index"], [*Path().iterdir()]) == (1, [FILE])
 

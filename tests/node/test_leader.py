@@ -17,7 +17,7 @@ from coord.engine.port import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
 from coord.node.cluster_clock import ClusterClock
-from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, Phase
+from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, Phase
 from coord.node.port import MemberFacts
 from coord.store.v1.peer_pb2 import Beats, Held
 from coord.wire.commands import encode_command
@@ -90,8 +90,13 @@ class Node(Log):
         return self.leader.due_in_ms(self.now_ms)
 
     @property
+    def output(self):
+        """What `take_output` would return."""
+        return self.leader._output
+
+    @property
     def declined(self):
-        return [(origin, id_, type(error)) for origin, id_, error in self.leader.declined]
+        return [(origin, id_, type(error)) for origin, id_, error in self.output.declined]
 
 
 def active(**spec):
@@ -156,8 +161,8 @@ def test_it_expires_nothing_and_serves_no_request_until_its_barrier_is_applied()
     assert node.due_in_ms == 0
     request, expiry = node.step()
     assert (request, expiry.endings[0].cause) == (NOTE, Cause.EXPIRED)
-    assert f"raft term {RAFT_TERM}" in node.leader.decisions[0]
-    assert "g/a sent no heartbeat" in node.leader.decisions[1]
+    assert f"raft term {RAFT_TERM}" in node.output.decisions[0]
+    assert "g/a sent no heartbeat" in node.output.decisions[1]
 
 
 @pytest.mark.parametrize(
@@ -224,7 +229,7 @@ def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
     assert (node.step(LEVEL_WAIT_MS - 1), node.leader.phase) == ([], Phase.CATCHING_UP)
     if not in_time:
         assert (node.step(1), node.leader.phase) == ([], Phase.COLLECTING)
-        assert "group 'f' is in failsafe mode" in node.leader.decisions[0]
+        assert "group 'f' is in failsafe mode" in node.output.decisions[0]
         node.apply(*node.step(COLLECT_MS))
     node.leader.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
     assert node.step() == [c.RaiseLevel(level=FAILSAFE_LEVEL)]
@@ -278,7 +283,7 @@ def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
 def test_a_peer_whose_buffer_comes_late_learns_of_its_unknown_sessions():
     node = active()
     node.held("n3", strange=[{"session_id": b"?", "sequence": 1}])
-    assert node.leader.unknown_sessions == {"n3": [b"?"]}
+    assert node.output.unknown_sessions == {"n3": [b"?"]}
 
 
 # ---- heartbeats ----
@@ -317,7 +322,7 @@ def test_only_an_active_leader_declares_a_session_unknown():
     node.beats(strange=[{"session_id": b"x"}])
     node.apply(FIRST_BARRIER)
     node.beats(strange=[{"session_id": b"y"}])
-    assert node.leader.unknown_sessions == {"n2": [b"y"]}
+    assert node.output.unknown_sessions == {"n2": [b"y"]}
 
 
 @pytest.mark.parametrize(("identity", "counts"), [("", True), ("svc", True), ("other", False)])
@@ -399,9 +404,17 @@ def test_only_the_newest_report_of_a_live_session_is_kept():
 def test_a_report_wakes_the_planner_if_it_can_change_a_decision(change, fitness_changed, due_in_ms):
     node = active(max_lag=10)
     node.report(node.standby, detail="first")
-    assert (node.due_in_ms, node.step(), node.leader.fitness_changed) == (0, [], False)
+    assert (node.due_in_ms, node.step(), node.output.fitness_changed) == (0, [], False)
     node.report(node.standby, **change)
-    assert (node.leader.fitness_changed, node.due_in_ms) == (fitness_changed, due_in_ms)
+    assert (node.output.fitness_changed, node.due_in_ms) == (fitness_changed, due_in_ms)
+
+
+def test_the_output_is_returned_once():
+    node = active()
+    node.report(node.standby, health=FAILED)
+    output = node.leader.take_output()
+    assert (output.fitness_changed, bool(output.decisions)) == (True, True)
+    assert node.leader.take_output() == LeaderOutput()
 
 
 def test_facts_combine_report_probe_and_lease():
@@ -509,9 +522,9 @@ def test_requests_that_cannot_be_proposed_are_declined(monkeypatch):
     ]
     texts = ("2 requests", "cannot decode", "disk is full")
     assert all(
-        text in one[2].message for text, one in zip(texts, node.leader.declined, strict=True)
+        text in one[2].message for text, one in zip(texts, node.output.declined, strict=True)
     )
-    assert node.leader.decisions[-1] == "a Barrier could not be proposed: the disk is full"
+    assert node.output.decisions[-1] == "a Barrier could not be proposed: the disk is full"
 
 
 @pytest.mark.parametrize("requested", [False, True])

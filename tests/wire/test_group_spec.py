@@ -68,7 +68,8 @@ def test_every_setting_survives_the_api_conversion(setting):
 def test_a_value_below_the_minimum_is_rejected(setting):
     spec = replace(GroupSpec(), **{setting.attribute: setting.minimum - 1})
     (problem,) = validate_spec(spec, Settings())
-    assert problem.startswith(setting.name)
+    assert problem.key == setting.name
+    assert problem.message.startswith(setting.name)
 
 
 def test_validation_messages_are_stable():
@@ -79,7 +80,7 @@ def test_validation_messages_are_stable():
         "failback_hold_ms max_lag max_failovers flap_window_ms start_grace_ms hold_ms max_moves "
         "objective_ms drill_every_ms"
     )
-    assert validate_spec(spec, Settings())[:13] == [
+    assert [problem.message for problem in validate_spec(spec, Settings())][:13] == [
         "slots must be 1 to 20000, not -1",
         "lease must be 200 ms to 60000 ms, not -1 ms",
         "release_timeout must be above 0",

@@ -163,7 +163,7 @@ def test_a_reboot_or_a_restore_ends_continuity(tmp_path, monkeypatch, event):
     data, boot = tmp_path / "data", tmp_path / "boot"
     data.mkdir()
     boot.write_text("1")
-    monkeypatch.setattr(continuity, "BOOT_ID", boot)
+    monkeypatch.setattr("coord.system.process.BOOT_ID", boot)
     assert not continuity.unchanged(data)
     for _ in range(10):  # A mark that the scheduler interrupts is invalid.
         if not continuity.unchanged(data):
