@@ -4,9 +4,11 @@ scripts/vm-test runs both for real.
 """
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -16,9 +18,8 @@ DEPLOY = ROOT / "deploy"
 WHEEL = "coord-1.0-py3-none-any.whl"
 
 
-def plan(*options):
-    command = [DEPLOY / "setup-debian", "--dry-run", "--node", "n1"]
-    command += ["--config", ROOT / "cluster.toml", *options]
+def plan(*options, node=("--node", "n1", "--config", ROOT / "cluster.toml")):
+    command = [DEPLOY / "setup-debian", "--dry-run", *node, *options]
     return subprocess.run(command, capture_output=True, text=True)
 
 
@@ -43,6 +44,49 @@ def test_it_refuses_a_folder_without_exactly_one_wheel_of_coord(tmp_path, wheels
     refused = plan("--wheels", tmp_path)
     assert (refused.returncode, refused.stdout) == (2, "")
     assert remedy in refused.stderr
+
+
+@pytest.mark.parametrize(
+    ("databases", "extras"),
+    [
+        (["postgres"], "postgres"),
+        (["mariadb"], "mariadb"),
+        (["postgres", "mysql"], "postgres,mariadb"),
+    ],
+)
+def test_it_installs_the_client_library_of_a_database(databases, extras):
+    commands = plan(*(word for name in databases for word in ("--database", name))).stdout
+    install = ["/opt/coord/bin/pip", "install", "--quiet", "--upgrade"]
+    assert [*install, f"{ROOT.resolve()}[{extras}]"] in map(shlex.split, commands.splitlines())
+    assert "systemctl restart coordd@n1.service" in commands
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert set(extras.split(",")) <= project["optional-dependencies"].keys()
+
+
+def test_a_database_host_needs_no_node():
+    planned = plan("--database", "postgres", node=())
+    assert planned.returncode == 0
+    assert "/etc/coord/agents" in planned.stdout
+    assert "coord-agent@.service" in planned.stdout
+    assert "cluster.toml" not in planned.stdout
+    services = [line for line in planned.stdout.splitlines() if line.startswith("systemctl")]
+    assert services == ["systemctl daemon-reload "]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        [],
+        ["--database"],
+        ["--database", "oracle"],
+        ["--database", "postgres", "--node", "n1"],
+        ["--database", "postgres", "--certs", "certs"],
+    ],
+)
+def test_it_refuses_incomplete_options(options):
+    refused = plan(*options, node=())
+    assert (refused.returncode, refused.stdout) == (2, "")
+    assert "--database" in refused.stderr
 
 
 def test_it_installs_the_virtual_ip_script_and_the_drop_ins():
