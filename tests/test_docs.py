@@ -36,10 +36,11 @@ def test_quoted_source_paths_exist(page):
     assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
-def test_the_readme_links_to_every_page():
-    readme = (ROOT / "README.md").read_text()
-    names = [str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md")]
-    assert [name for name in names if f"({name})" not in readme] == []
+def test_the_index_lists_every_page():
+    docs = ROOT / "docs"
+    listed = re.findall(r"^- \[.+?\]\((.+?)\): ", (docs / "index.md").read_text(), re.M)
+    names = [str(page.relative_to(docs)) for page in docs.glob("**/*.md")]
+    assert sorted([*listed, "index.md"]) == sorted(names)
 
 
 def test_every_deployment_file_is_listed():

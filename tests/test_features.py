@@ -1,4 +1,4 @@
-"""Checks docs/development/features.md: its tests exist, its commands parse, its walk-through is
+"""Checks docs/development/testing.md: its tests exist, its commands parse, its walk-through is
 accurate."""
 
 import asyncio
@@ -17,15 +17,19 @@ from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs/development/features.md"
+PAGE = ROOT / "docs/development/testing.md"
 SETTINGS = '[[group]]\nname = "payments"\nlease = "4s"\n'
 TIMEOUT_S = 120
 OPERATOR = r"[\w.-]+@[\w.-]+( \([^)]*\))?"
 
 
+def feature_tables() -> str:
+    return PAGE.read_text().partition("\n## Features\n")[2]
+
+
 def features() -> list[tuple[str, str, str]]:
     """Return (feature, usage, test ID) for every table row."""
-    rows = re.findall(r"^\| (.+?) \| (.+?) \| `(tests/.+?)` \|$", PAGE.read_text(), re.M)
+    rows = re.findall(r"^\| (.+?) \| (.+?) \| `(tests/.+?)` \|$", feature_tables(), re.M)
     assert len(rows) > 40
     return rows
 
@@ -37,13 +41,13 @@ def test_every_feature_has_a_test_that_exists() -> None:
 
 
 def test_every_table_line_is_parsed() -> None:
-    lines = [line for line in PAGE.read_text().splitlines() if line.startswith("| ")]
+    lines = [line for line in feature_tables().splitlines() if line.startswith("| ")]
     headers = sum(line.startswith(("| feature", "| ---")) for line in lines)
     assert len(lines) - headers == len(features())
 
 
 def test_every_command_parses() -> None:
-    commands = re.findall(r"`coordctl (.+?)`", PAGE.read_text())
+    commands = re.findall(r"`coordctl (.+?)`", feature_tables())
     assert len(commands) > 15
     for line in commands:
         args, command = shlex.split(line), cli
