@@ -109,9 +109,12 @@ class TimingReportAliases:
 
 
 def add_aliases(namespace: dict[str, Any]) -> None:
-    """Adds a module's old names to its `globals()`."""
+    """Adds a module's old names to its `globals()`, and those of public names to its `__all__`."""
+    public = namespace.get("__all__", [])
     for old, new in NAMES[namespace["__name__"]].items():
         namespace[old] = namespace[new]
+        if new in public and old not in public:
+            public.append(old)
 
 
 def accept_old_keywords(function: Callable[Params, Value]) -> Callable[Params, Value]:

@@ -31,6 +31,37 @@ from typing import ClassVar, NamedTuple
 
 from coord.compat import add_aliases
 
+__all__ = [
+    "BY_NAME",
+    "BY_REASON",
+    "AlreadyExists",
+    "BrokenInvariant",
+    "ConfigError",
+    "Conflict",
+    "CoordError",
+    "Fatal",
+    "Finding",
+    "InvalidArgument",
+    "NotFound",
+    "NotLeader",
+    "OutcomeUnknown",
+    "PermissionDenied",
+    "Rejected",
+    "SessionLost",
+    "StaleTerm",
+    "StorageError",
+    "TooMuch",
+    "Unauthenticated",
+    "Unavailable",
+    "after_change",
+    "cause_text",
+    "correct_legacy_error",
+    "error_from_name",
+    "reason_of",
+    "rejected_at",
+    "settles_request",
+]
+
 
 class CoordError(Exception):
     """The base class. `facts` are sent to clients as the metadata of google.rpc.ErrorInfo."""

@@ -17,6 +17,8 @@ from coord.errors import CoordError, Unavailable, error_from_name
 from coord.logqueue import sdk_logger
 from coord.system import process_start_time
 
+__all__ = ["ask"]
+
 log = sdk_logger("coord.client")
 
 VARIABLE = "COORD_WITNESS"

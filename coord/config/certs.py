@@ -31,6 +31,21 @@ from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
 from coord.system.files import write_atomically
 
+__all__ = [
+    "AUTHORITY",
+    "BACKDATE",
+    "COMMON_NAME_MAX",
+    "PREVIOUS",
+    "create_authority",
+    "days_left",
+    "find_problems",
+    "issue",
+    "issued_names",
+    "renew",
+    "retire_authority",
+    "rotate_authority",
+]
+
 AUTHORITY: Final = "ca"
 """Base name of the CA's files. ca.crt is public. ca.key is secret: it can issue node
 certificates."""

@@ -22,6 +22,8 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.errors import Unavailable
 from coord.system import SystemRandomSource
 
+__all__ = ["LOOPBACK", "LocalCluster", "Place", "spawn"]
+
 START_S = 30.0
 """Timeout for a new cluster to agree on a leader. It takes 1-2 s, far more on a busy machine."""
 STOP_S = 10.0

@@ -20,6 +20,8 @@ from coord.fencing.terms import TERM_DIGITS, require_term, stale_term_error
 from coord.system import SystemRandomSource
 from coord.system.files import sync_path
 
+__all__ = ["ConditionalStore", "FileGuard", "ObjectGuard"]
+
 CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 ATTEMPTS_MAX: Final = 100
 """Consecutive lost races after which `ObjectGuard` gives up."""

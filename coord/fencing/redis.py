@@ -11,6 +11,8 @@ from typing import Any, Final, Protocol, TypeAlias
 from coord.errors import InvalidArgument, TooMuch
 from coord.fencing.terms import TERM_DIGITS, require_term, stale_term_error
 
+__all__ = ["RedisGuard"]
+
 Argument: TypeAlias = str | bytes | int
 
 ARGUMENTS_MAX: Final = 7_997

@@ -22,6 +22,8 @@ from google.rpc import error_details_pb2, status_pb2
 from coord.errors import CoordError
 from coord.fencing.terms import Fences, parse_headers
 
+__all__ = ["TermInterceptor", "ThreadTermInterceptor"]
+
 if TYPE_CHECKING:
     Handler: TypeAlias = grpc.RpcMethodHandler[Any, Any]
 else:

@@ -12,6 +12,8 @@ from coord.errors import InvalidArgument
 from coord.fencing.terms import POLL_S, SQL_TERM_MAX, require_term, stale_term_error
 from coord.system import monotonic_s, sleep
 
+__all__ = ["SQLiteGuard"]
+
 BURST_S: Final = 0.1
 PAUSE_S: Final = 0.005
 """SQLite does not queue writers. After a burst of transactions a guard leaves the database

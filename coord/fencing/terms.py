@@ -18,6 +18,8 @@ from coord.errors import InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.term_file import MUTEX, open_terms
 from coord.system import monotonic_s, sleep
 
+__all__ = ["TIMEOUT_MS", "Fence", "Fences", "headers", "parse_headers", "stale_term_error"]
+
 TERM_HEADER: Final = "x-coord-term"
 SLOT_HEADER: Final = "x-coord-slot"
 """The slot that the term belongs to; 0 if the header is absent."""

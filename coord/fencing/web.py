@@ -17,6 +17,8 @@ from typing import Any, Final, TypeAlias
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.terms import SLOT_HEADER, TERM_HEADER, Fences, parse_headers
 
+__all__ = ["TermMiddleware", "WsgiTermMiddleware"]
+
 READ_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 STATUS: Final = {
     InvalidArgument: "400 Bad Request",

@@ -1,6 +1,7 @@
 """Describes the public Python API of whichever `coord` is imported.
 
-Run as a script in the previous release's directory, it prints the description as JSON.
+Run as a script with an earlier release on the path and that release's public names as arguments, it
+prints the description as JSON. tools/reference/public_api.py defines what is public today.
 """
 
 import ast
@@ -12,58 +13,22 @@ import pkgutil
 import sys
 import textwrap
 
-EXPORTS, DEFINITIONS = "__all__", "everything that the module defines"
-PUBLIC = {
-    "coord": EXPORTS,
-    "coord.sync": EXPORTS,
-    "coord.config": EXPORTS,
-    "coord.config.certs": DEFINITIONS,
-    "coord.errors": DEFINITIONS,
-    "coord.client.aio": ["Member", "Client"],
-    "coord.client.channel": ["endpoints_or_default"],
-    "coord.client.witness": ["ask"],
-    "coord.daemon.local": ["LocalCluster", "Place", "spawn", "LOOPBACK"],
-    "coord.fencing.sqlite": ["SQLiteGuard"],
-    "coord.fencing.postgres": ["PostgresGuard", "INSTALL"],
-    "coord.fencing.redis": ["RedisGuard"],
-    "coord.fencing.files": ["FileGuard", "ObjectGuard", "ConditionalStore"],
-    "coord.fencing.web": ["TermMiddleware", "WsgiTermMiddleware"],
-    "coord.fencing.rpc": ["TermInterceptor", "ThreadTermInterceptor"],
-    "coord.fencing.terms": ["Fence", "Fences", "headers"],
-}
 
-
-def describe_api():
-    """Maps "module:name" to a description, also under the module that defines each object."""
+def describe_api(paths):
+    """Describes each "module:name", also under the module that defines it: a pickle names that."""
     api = {}
-    for module_name, names in PUBLIC.items():
-        module = importlib.import_module(module_name)
-        if names == EXPORTS:
-            names = module.__all__
-        elif names == DEFINITIONS:
-            names = defined_names(module)
-        for name in names:
-            value = getattr(module, name)
-            api[f"{module_name}:{name}"] = describe(value)
-            if inspect.isclass(value) or inspect.isfunction(value):
-                api[f"{value.__module__}:{value.__name__}"] = describe(value)
+    for path in paths:
+        module, name = path.split(":")
+        value = getattr(importlib.import_module(module), name)
+        api[path] = describe(value)
+        if inspect.isclass(value) or inspect.isfunction(value):
+            api[f"{value.__module__}:{value.__name__}"] = describe(value)
     package = importlib.import_module("coord.api.v1")
     for info in pkgutil.iter_modules(package.__path__, "coord.api.v1."):
         for name, value in vars(importlib.import_module(info.name)).items():
             if name[0].isupper() and not inspect.ismodule(value):
                 api[f"{info.name}:{name}"] = {}  # test_formats.py compares their contents.
     return api
-
-
-def defined_names(module):
-    names = []
-    for node in ast.parse(inspect.getsource(module)).body:
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names.append(node.name)
-        elif isinstance(node, ast.Assign | ast.AnnAssign):
-            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            names += [target.id for target in targets if isinstance(target, ast.Name)]
-    return [name for name in names if not name.startswith("_")]
 
 
 def describe(value):
@@ -115,7 +80,7 @@ if __name__ == "__main__":
     sync = importlib.import_module("coord.client.sync")
     description = {
         "file": sync.__file__,
-        "api": describe_api(),
+        "api": describe_api(sys.argv[1:]),
         "member_options": list(sync.MemberOptions.__annotations__),
         "client_options": list(sync.ClientOptions.__annotations__),
     }

@@ -13,6 +13,7 @@ import pytest
 import coord
 from tests.releases import public_api
 from tests.support.releases.recordings import RELEASES
+from tools.reference.public_api import MODULES
 
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1"]
@@ -24,7 +25,7 @@ def previous(request, tmp_path_factory):
     """An earlier release's description of its own API."""
     previous_release = request.param.unpack(tmp_path_factory.mktemp("previous"))
     output = subprocess.check_output(
-        [sys.executable, "-P", public_api.__file__],
+        [sys.executable, "-P", public_api.__file__, *request.param.public_names],
         env=os.environ | {"PYTHONPATH": str(previous_release)},
     )
     description = json.loads(output)
@@ -104,9 +105,10 @@ def test_constructors_that_forward_their_options_accept_the_previous_ones(previo
         assert "no_such_keyword" in binding_error(coord.sync.Client, **{name: None})
 
 
-@pytest.mark.parametrize("module", ["coord", "coord.config", "coord.sync"])
-def test_a_star_import_gives_the_previous_names(previous, module):
-    namespace = {}
-    exec(f"from {module} import *", namespace)
-    names = {path.split(":")[1] for path in previous["api"] if path.startswith(f"{module}:")}
-    assert names <= namespace.keys()
+def test_the_names_of_a_release_are_still_public_and_a_star_import_gives_them(release):
+    current = set()
+    for module in MODULES:
+        namespace = {}
+        exec(f"from {module} import *", namespace)
+        current |= {f"{module}:{name}" for name in namespace}
+    assert set(release.public_names) - current == set()

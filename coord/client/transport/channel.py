@@ -29,6 +29,8 @@ from coord.errors import (
 from coord.grpc_events import prompt_events
 from coord.net.addresses import split_host_port
 
+__all__ = ["endpoints_or_default"]
+
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
 TLS_SCHEMES = ("https", "grpcs")

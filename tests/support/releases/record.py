@@ -8,6 +8,7 @@ It writes into tests/releases/recorded/COMMIT:
     coord.tar.xz     the package (node, agent, SDK, coordctl), to run alongside newer ones
     disk/            what a real node wrote: a snapshot and the journal after it
     state.binpb      the state that this release reads from it
+    public-names.txt the public Python names
 
 Then add the commit to `RELEASES` in recordings.py.
 """
@@ -19,12 +20,14 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from importlib import import_module
 from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster
 from tests.support.releases.recordings import RECORDED
 from tests.support.releases.replay import replay_state
+from tools.reference.public_api import MODULES
 
 ROOT = Path(coord.__file__).parent.parent
 EXCLUDED = {"sim", "__pycache__"}
@@ -134,6 +137,8 @@ def main() -> None:
     (target / "state.binpb").write_bytes(replay_state(target / "disk"))
     (target / "formats.binpb").write_bytes(describe_protos())
     (target / "coord.tar.xz").write_bytes(pack_package())
+    names = (f"{module}:{name}\n" for module in MODULES for name in import_module(module).__all__)
+    (target / "public-names.txt").write_text("".join(sorted(names)))
 
 
 if __name__ == "__main__":

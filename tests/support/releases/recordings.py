@@ -22,6 +22,11 @@ class Release:
         return RECORDED / self.commit
 
     @property
+    def public_names(self) -> list[str]:
+        """The Python names that it made public, each as "module:name"."""
+        return (self.folder / "public-names.txt").read_text().split()
+
+    @property
     def level_in_state(self) -> int:
         """`State.feature_level` in a cluster that has a node of this release."""
         return self.level if self.level >= RECORDED_LEVEL else 0
