@@ -1,0 +1,32 @@
+"""docs/reference/cli.md: the help of every command."""
+
+import re
+from collections.abc import Iterator
+
+import click
+
+from coord.agent.cli import agent
+from coord.cli.main import cli
+from coord.daemon.main import main as coordd
+
+HELP_WIDTH = 100
+REPEATED_OPTIONS = re.compile(r"\n\nGlobal options:(\n  .*)+")
+"""Every subcommand of coordctl ends with this section. The page shows only the root's."""
+
+
+def render() -> Iterator[str]:
+    for name, command in (("coordctl", cli), ("coordd", coordd), ("coord-agent", agent)):
+        yield from _render_command(
+            click.Context(command, info_name=name, terminal_width=HELP_WIDTH)
+        )
+
+
+def _render_command(context: click.Context) -> Iterator[str]:
+    command = context.command
+    text = REPEATED_OPTIONS.sub("", click.unstyle(command.get_help(context)))
+    yield f"{'###' if context.parent else '##'} {context.command_path}\n"
+    yield f"```text\n{text}\n```\n"
+    if isinstance(command, click.Group):
+        for name, child in sorted(command.commands.items()):
+            if not child.hidden:
+                yield from _render_command(click.Context(child, context, info_name=name))
