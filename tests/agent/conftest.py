@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import processes
 from tests.support.agent.group import LONG, AgentGroup, SharedCluster
 from tools.polling import eventually
 
@@ -40,12 +41,4 @@ def until() -> Any:
 
 @pytest.fixture
 def is_alive() -> Any:
-    """Whether a process is running. A zombie is not."""
-
-    def alive(pid: int) -> bool:
-        try:
-            return b") Z" not in Path(f"/proc/{pid}/stat").read_bytes()
-        except OSError:
-            return False
-
-    return alive
+    return processes.is_alive

@@ -393,3 +393,12 @@ def test_a_server_started_before_joining_follows_no_primary_and_stops_if_refused
     assert supervisor.started(2) == []
     assert isinstance(supervisor.join_failed(3, refused=True)[0], Stop)
     assert supervisor.exited(4, "exit code 0") == []
+
+
+def test_a_standby_that_is_promoted_during_a_clone_is_prepared_again() -> None:
+    supervisor = Supervisor(Rules(role_specific_start=True))
+    grant = Grant(0, 1)
+    assert Start(None) in supervisor.joined(0)
+    supervisor.renewed(0, left_ms=1000, lease_ms=1000)
+    assert any(isinstance(action, Stop) for action in supervisor.promoted(0, grant))
+    assert Start(grant) in supervisor.exited(1, "cancelled")

@@ -29,6 +29,8 @@ def pytest_generate_tests(metafunc):
 def pytest_runtest_setup(item):
     if item.get_closest_marker("matrix") and not os.environ.get("COORD_MATRIX"):
         pytest.skip("run by scripts/database-matrix")
+    if "COORD_DATABASES" in os.environ and "database" not in item.fixturenames:
+        pytest.skip("chooses its own database, whatever COORD_DATABASES says")
 
 
 @pytest.fixture

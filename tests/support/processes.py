@@ -18,6 +18,14 @@ def kill_with_spare(parent: int, agent: int) -> None:
     os.kill(parent, signal.SIGCONT)
 
 
+def is_alive(pid: int) -> bool:
+    """Whether a process is running. A zombie is not."""
+    try:
+        return b") Z" not in Path(f"/proc/{pid}/stat").read_bytes()
+    except OSError:
+        return False
+
+
 def children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 

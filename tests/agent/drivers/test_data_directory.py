@@ -4,16 +4,20 @@ import asyncio
 import itertools
 import os
 import shutil
+import subprocess
 import threading
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
 from coord.agent.drivers.data_directory import (
+    DISK_FULL,
     MYSQL,
     POSTGRES,
     DataDirectory,
     DataDirectoryLock,
+    check_disk_space,
 )
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.drivers.storage import files
@@ -328,3 +332,32 @@ def test_one_agent_per_directory(member, work_directory):
     DataDirectoryLock(member.data, "pid").acquire()
     with pytest.raises(StorageError, match="another agent"):
         DataDirectoryLock(member.root / "disk", "pid").acquire()
+
+
+def test_a_data_directory_is_refused_if_another_agent_or_server_uses_it(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    data.mkdir()
+    pid_file = data / "postmaster.pid"
+    other = subprocess.Popen(("sleep", "1000"), cwd=data)
+    try:
+        pid_file.write_text(f"{other.pid}\n{data}\n")
+        with pytest.raises(StorageError, match=f"process {other.pid}"):
+            DataDirectoryLock(data, pid_file.name).acquire()
+    finally:
+        other.kill()
+        other.wait()
+    # The pid has been reused by an unrelated process.
+    pid_file.write_text(f"{os.getpid()}\n{data}\n")
+    first = DataDirectoryLock(data, pid_file.name)
+    first.acquire()
+    first.acquire()
+    with pytest.raises(StorageError, match="another agent manages"):
+        DataDirectoryLock(data, pid_file.name).acquire()
+
+
+def test_a_full_disk_is_reported_until_there_is_space_again(tmp_path: Path) -> None:
+    assert check_disk_space(tmp_path, f"{DISK_FULL}: less than before") == ""
+    assert check_disk_space(tmp_path, "it has no data yet") == "it has no data yet"
+    # /proc has no blocks at all.
+    assert check_disk_space(Path("/proc"), "").startswith(DISK_FULL)
+    assert check_disk_space(tmp_path / "missing", "") == ""

@@ -4,9 +4,11 @@ import errno
 import json
 import os
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from coord.agent.config.load import load
 from coord.agent.drivers.postgres import binaries, hba
 from coord.agent.drivers.postgres.adoption import patroni_member_slots
 from coord.agent.drivers.postgres.conf_syntax import (
@@ -18,7 +20,7 @@ from coord.agent.drivers.postgres.conf_syntax import (
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.settings import SynchronousMode
-from coord.errors import StorageError
+from coord.errors import ConfigError, StorageError
 
 MANAGED = {"synchronous_standby_names": "ours"}
 
@@ -173,3 +175,28 @@ def test_only_the_slots_of_patronis_members_are_leftovers(tmp_path, state, membe
 def test_hba_rules_for_replication(text, method):
     rules = hba.parse_rules(text)
     assert hba.method_for(rules, "replication", "coord", "10.1.2.3", tls=True) == method
+
+
+def test_all_errors_in_the_section_are_reported_at_once(tmp_path: Path) -> None:
+    (tmp_path / "agent.toml").write_text(
+        '[member]\ngroup = "orders"\nid = "db-1"\nendpoints = ["127.0.0.1:7101"]\n'
+        '[postgres]\naccount = "root"\noptions = ["shared_buffers"]\nsynchronus = "on"\n'
+    )
+    errors = _load_errors(tmp_path / "agent.toml")
+    for expected in (
+        "data: is missing",
+        "[member] address must be",
+        "refuse to run as root",
+        "password_file: is missing",
+        "'shared_buffers' is not NAME=VALUE",
+        "did you mean 'synchronous'?",
+    ):
+        assert expected in errors
+
+
+def _load_errors(path: Path) -> str:
+    try:
+        load(path)
+    except ConfigError as error:
+        return str(error)
+    raise AssertionError("the file was accepted")

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
 from tests.support.requirements import unavailable
 from tools.chaos.namespaces import REAPER, build_namespace_prefix
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.needs("postgres")
@@ -39,11 +38,3 @@ def test_a_mariadb_primary_with_a_full_disk_fails_over_and_rejoins() -> None:
     program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk")
     done = subprocess.run((*prefix, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "lost 0\n", done.stderr
-
-
-def test_a_full_disk_is_reported_until_there_is_space_again(tmp_path: Path) -> None:
-    assert check_disk_space(tmp_path, f"{DISK_FULL}: less than before") == ""
-    assert check_disk_space(tmp_path, "it has no data yet") == "it has no data yet"
-    # /proc has no blocks at all.
-    assert check_disk_space(Path("/proc"), "").startswith(DISK_FULL)
-    assert check_disk_space(tmp_path / "missing", "") == ""

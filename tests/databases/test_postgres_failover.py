@@ -2,14 +2,9 @@
 
 import struct
 import time
-from pathlib import Path
 
 import pytest
 
-from coord.agent.actions import Grant, Start, Stop
-from coord.agent.config.load import load
-from coord.agent.supervisor import Rules, Supervisor
-from coord.errors import ConfigError
 from tools.harness.haproxy import haproxy
 from tools.harness.postgres import AGENT, MEMBERS, PostgresGroup, until
 from tools.harness.workload import PaymentClient, overlaps
@@ -94,37 +89,3 @@ async def test_no_acknowledged_commit_is_lost_and_two_servers_never_accept_write
 
 async def _logged(group: PostgresGroup, name: str, message: str) -> bool:
     return message in group.log(name)
-
-
-def test_a_standby_that_is_promoted_during_a_clone_is_prepared_again() -> None:
-    supervisor = Supervisor(Rules(role_specific_start=True))
-    grant = Grant(0, 1)
-    assert Start(None) in supervisor.joined(0)
-    supervisor.renewed(0, left_ms=1000, lease_ms=1000)
-    assert any(isinstance(action, Stop) for action in supervisor.promoted(0, grant))
-    assert Start(grant) in supervisor.exited(1, "cancelled")
-
-
-def test_all_errors_in_the_section_are_reported_at_once(tmp_path: Path) -> None:
-    (tmp_path / "agent.toml").write_text(
-        '[member]\ngroup = "orders"\nid = "db-1"\nendpoints = ["127.0.0.1:7101"]\n'
-        '[postgres]\naccount = "root"\noptions = ["shared_buffers"]\nsynchronus = "on"\n'
-    )
-    errors = _load_errors(tmp_path / "agent.toml")
-    for expected in (
-        "data: is missing",
-        "[member] address must be",
-        "refuse to run as root",
-        "password_file: is missing",
-        "'shared_buffers' is not NAME=VALUE",
-        "did you mean 'synchronous'?",
-    ):
-        assert expected in errors
-
-
-def _load_errors(path: Path) -> str:
-    try:
-        load(path)
-    except ConfigError as error:
-        return str(error)
-    raise AssertionError("the file was accepted")

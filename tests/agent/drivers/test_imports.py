@@ -1,0 +1,46 @@
+"""An agent imports all the code of its driver when it starts."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.requirements import require
+from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
+
+LATE_IMPORTS = """
+import asyncio, sys
+from coord.agent.registry import create_driver
+from coord.agent.runtime import load_modules
+from coord.agent.config.load import load
+
+plan = load(sys.argv[1])
+load_modules(plan)
+loaded = set(sys.modules)
+
+async def play():
+    create_driver(plan.members[0], None)
+
+asyncio.run(play())
+print(*(name for name in sys.modules if name.startswith("coord") and name not in loaded))
+"""
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb", "mysql"])
+def test_the_spare_agent_has_imported_all_driver_code(tmp_path: Path, kind: str) -> None:
+    """After an upgrade, a late import would mix code from two versions."""
+    where = ""
+    if kind == "mysql":
+        where = f'programs = "{find_mysql_bin_dir() or pytest.skip(NO_MYSQL)}"\n'
+    else:
+        require(kind)
+    (tmp_path / "password").write_text("secret")
+    config = tmp_path / "agent.toml"
+    config.write_text(
+        '[member]\ngroup = "orders"\nid = "db-1"\naddress = "127.0.0.1:5432"\n'
+        'endpoints = ["127.0.0.1:7101"]\n'
+        f'[{kind}]\n{where}data = "data"\npassword_file = "password"\n'
+    )
+    program = (sys.executable, "-c", LATE_IMPORTS, str(config))
+    assert subprocess.run(program, check=True, capture_output=True, text=True).stdout == "\n"
