@@ -16,7 +16,7 @@ from coord.tls.names import identifies_node, wildcard_for
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class TlsIdentity:
     """A node's validated PEM files, reduced to the blocks that are in use. Nothing reads the files
     again, since they may have changed after the validation."""
 
@@ -61,7 +61,9 @@ class Identity:
         return context
 
 
-def load_identity(config: Config, name: str, current: Identity | None = None) -> Identity | None:
+def load_identity(
+    config: Config, name: str, current: TlsIdentity | None = None
+) -> TlsIdentity | None:
     """Loads the node's identity; None if the configuration is `insecure`. Returns `current` if the
     files still amount to it. Blocks.
 
@@ -101,7 +103,7 @@ def load_identity(config: Config, name: str, current: Identity | None = None) ->
         )
     valid_ca, chain, private_key = _in_use(ca, cert, key)
     is_named = identifies_node(host_names(parse(chain)[0]), name, None)
-    return Identity(
+    return TlsIdentity(
         ca_file,
         cert_file,
         key_file,

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Final
 import grpc
 
 from coord.config.schema import Config, WebAuth
-from coord.config.tls import Identity, load_identity
+from coord.config.tls import TlsIdentity, load_identity
 from coord.engine.transport.peers import PeerLinks
 from coord.errors import CoordError
 from coord.server.admin.certificates import expiry_warnings
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.transport import server_credentials
-from coord.server.serve import Server
+from coord.server.serve import ApiServer
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
 from coord.web.app import HttpServer
@@ -44,7 +44,7 @@ class LoadedTls:
     """What the ports need from one version of the files. The contexts are always new, so no TLS
     session from before a reload can be resumed."""
 
-    identity: Identity
+    identity: TlsIdentity
     peer_contexts: PeerContexts
     http_context: ssl.SSLContext
     removed: "RemovedAuthorities | None" = None
@@ -54,7 +54,7 @@ class LoadedTls:
         return self.removed is not None and self.removed.grew
 
 
-class Credentials:
+class NodeCredentials:
     def __init__(
         self,
         config: Config,
@@ -107,7 +107,7 @@ class Credentials:
         links.node_wildcard = self._authorizer.node_wildcard
         self.subscribe(apply)
 
-    def update_client_ports(self, server: Server, http: HttpServer) -> None:
+    def update_client_ports(self, server: ApiServer, http: HttpServer) -> None:
         """Applies all later changes to the HTTP port and to open gRPC streams."""
         verifies_browsers = self._config.security.pages is WebAuth.CERTIFICATE
 
@@ -192,7 +192,7 @@ class Credentials:
         expires = self._tls.identity.expires if self._tls else {}
         return {kind: int(time.timestamp()) for kind, time in expires.items()}
 
-    def _warn_if_expiring(self, identity: Identity) -> None:
+    def _warn_if_expiring(self, identity: TlsIdentity) -> None:
         now_ms, expires_s = self._clock.wall_ms(), self._expires_s()
         if self._warned_ms is not None and now_ms - self._warned_ms < WARNING_INTERVAL_MS:
             return

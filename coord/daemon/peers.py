@@ -19,7 +19,7 @@ from coord.server.rpc.auth import Authorizer
 from coord.store.v1 import peer_pb2
 
 
-class Addresses(Mapping[NodeName, str]):
+class PeerAddresses(Mapping[NodeName, str]):
     """The peer address of each node. If the roster and the file differ, lookups alternate between
     them, because an operator may have moved a node and updated only the file."""
 
@@ -123,4 +123,4 @@ class Peers:
         self.hello.config_digest = self.hello.nodes_digest = b""
         self._authorizer.set_nodes(node.name for node in roster.nodes)
         configured = {node.name: node.peer for node in self._config.nodes}
-        self.links.update_peers(Addresses(roster, configured), roster.removed)
+        self.links.update_peers(PeerAddresses(roster, configured), roster.removed)

@@ -16,7 +16,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
 from coord.daemon.config_monitor import ConfigMonitor
-from coord.daemon.credentials import Credentials
+from coord.daemon.credentials import NodeCredentials
 from coord.daemon.first_start import wait_for_other_nodes
 from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
@@ -27,7 +27,7 @@ from coord.daemon.startup import retry_while_unavailable, wait_for_certificates
 from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.storage.identity import Identity, open_identity
+from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.engine.transport.peers import PeerLinks
 from coord.errors import ConfigError, StorageError, Unavailable
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
@@ -37,7 +37,7 @@ from coord.node.replica import Replica
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.grpcio_limits import warn_about_missing_limits
-from coord.server.serve import Server, start_server
+from coord.server.serve import ApiServer, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 from coord.web.app import HttpServer, start_http
@@ -55,12 +55,12 @@ def coord_version() -> str:
 
 
 @dataclass(slots=True)
-class Node:
+class RunningNode:
     """A running node. `failure` completes with an exception if the node cannot continue."""
 
     name: NodeName
     coordinator: Coordinator
-    server: Server
+    server: ApiServer
     http: HttpServer
     bindings: dict[str, Binding]
     """Where each port listens, by its key."""
@@ -89,11 +89,11 @@ async def start_node(
     joins: bool = False,
     load_config: Callable[[], Config] | None = None,
     file: ConfigFile | None = None,
-) -> Node:
+) -> RunningNode:
     """Starts a node and returns once its ports are open, possibly before it has joined Raft.
 
     `first_start` and `joins`: see `JoinGuard`. `load_config` rereads the configuration for
-    `Node.reload`. `file` is the source of `config`, for `ConfigMonitor`.
+    `RunningNode.reload`. `file` is the source of `config`, for `ConfigMonitor`.
 
     Raises ConfigError or StorageError for problems that an operator must fix, and
     Unavailable if an address or a certificate has not become usable in time.
@@ -102,7 +102,7 @@ async def start_node(
     clock, rng = SystemClock(), SystemRandomSource()
     authorizer = _create_authorizer(config, clock)
     credentials = await wait_for_certificates(
-        config, name, lambda: Credentials(config, name, authorizer, load_config)
+        config, name, lambda: NodeCredentials(config, name, authorizer, load_config)
     )
     async with AsyncExitStack() as stack:
         disk = SystemDisk(config.data_dir(name))
@@ -173,7 +173,7 @@ async def start_node(
 
         running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run))
         stack.push_async_callback(_stop_coordinator, running, coordinator)
-        return Node(
+        return RunningNode(
             node_config.name,
             coordinator,
             server,
@@ -187,7 +187,7 @@ async def start_node(
 
 def _open_identity(
     config: Config, name: NodeName, disk: SystemDisk, rng: SystemRandomSource
-) -> Identity:
+) -> NodeIdentity:
     try:
         return open_identity(disk, rng, cluster_id=config.cluster.id, node=name, create=True)
     except StorageError as error:
@@ -214,9 +214,9 @@ async def _open_ports(
     clock: SystemClock,
     rng: SystemRandomSource,
     authorizer: Authorizer,
-    credentials: Credentials,
+    credentials: NodeCredentials,
     stack: AsyncExitStack,
-) -> tuple[Server, HttpServer]:
+) -> tuple[ApiServer, HttpServer]:
     """Starts the servers for clients: gRPC, HTTP and, if configured, DNS."""
     node_config = config.node(coordinator.name)
     limits = connection_limits(raise_descriptor_limit())
@@ -300,7 +300,7 @@ async def _stop_coordinator(running: asyncio.Task[None], coordinator: Coordinato
 class _DeferredLinks:
     """Stands in for the peer transport, because it and the coordinator each need the other."""
 
-    def __init__(self, credentials: Credentials) -> None:
+    def __init__(self, credentials: NodeCredentials) -> None:
         self.credentials = credentials
         self.transport: PeerLinks | None = None
         self.config_monitor: ConfigMonitor | None = None
@@ -396,7 +396,7 @@ async def _connect_peers(
     rng: SystemRandomSource,
     links: _DeferredLinks,
     peers: Peers,
-    credentials: Credentials,
+    credentials: NodeCredentials,
     stack: AsyncExitStack,
     on_removed: Callable[[str], None],
 ) -> None:

@@ -9,7 +9,7 @@ from hashlib import sha256
 
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.raft.validation import reset_to_snapshot
-from coord.engine.storage.identity import Identity, write_identity
+from coord.engine.storage.identity import NodeIdentity, write_identity
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
@@ -57,7 +57,7 @@ def create_data_dir(
         journal.setCurrentTerm(FIRST_TERM, None)
         reset_to_snapshot(journal, snapshot)
         journal.sync()
-        write_identity(disk, Identity(cluster_id, node, rng.token(16)))
+        write_identity(disk, NodeIdentity(cluster_id, node, rng.token(16)))
     except OSError as error:
         raise StorageError(f"the data directory cannot be written: {error}", node=node) from error
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from coord.limits.listener import Connection
+from coord.limits.listener import AcceptedConnection
 from coord.limits.logs import RateLimitedLog
 from coord.limits.scheduler import LoopShare
 
@@ -46,7 +46,7 @@ class HttpGuards:
         logger.addHandler(_SummaryHandler(self.log))
         return {"access_log": None, "logger": logger, "auto_decompress": False}
 
-    def factory(self, server: web.Server) -> Callable[[Connection], asyncio.Protocol]:
+    def factory(self, server: web.Server) -> Callable[[AcceptedConnection], asyncio.Protocol]:
         """Returns the protocol factory for `open_port`. Call it once per server."""
         create = server.request_factory
 
@@ -71,7 +71,7 @@ class HttpGuards:
 
 class HttpGuard(asyncio.Protocol):
     def __init__(
-        self, guards: HttpGuards, connection: Connection, protocol: asyncio.Protocol
+        self, guards: HttpGuards, connection: AcceptedConnection, protocol: asyncio.Protocol
     ) -> None:
         self.client = ""
         """The peer's IP address."""

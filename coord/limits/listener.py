@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
 
-from coord.tls.openssl import Context
+from coord.tls.openssl import TlsContext
 
 HANDSHAKE_TIMEOUT_S = 5.0
 ACCEPT_BATCH = 16
@@ -40,7 +40,7 @@ class Listener:
     def __init__(
         self,
         sock: socket.socket,
-        factory: Callable[["Connection"], asyncio.Protocol],
+        factory: Callable[["AcceptedConnection"], asyncio.Protocol],
         *,
         limit: int,
         tls: ssl.SSLContext | None = None,
@@ -58,8 +58,8 @@ class Listener:
         self._limit = limit
         self._handshake_timeout_s = handshake_timeout_s
         self._loop = asyncio.get_running_loop()
-        self._connections: set[Connection] = set()
-        self._unused: dict[Connection, None] = {}
+        self._connections: set[AcceptedConnection] = set()
+        self._unused: dict[AcceptedConnection, None] = {}
         """In the order in which they became unused."""
         self._handshakes: set[asyncio.Task[None]] = set()
         self._retry: asyncio.TimerHandle | None = None
@@ -111,13 +111,13 @@ class Listener:
                 self.refused += 1
                 sock.close()
                 return
-            connection = Connection(self, sock)
+            connection = AcceptedConnection(self, sock)
             self._connections.add(connection)
             self._unused[connection] = None
             task = self._loop.create_task(self._open(connection, sock))
             self._handshakes.add(task)
             task.add_done_callback(self._handshakes.discard)
-            if isinstance(self.tls, Context) and self.tls.handshake_s > SLOW_HANDSHAKE_S:
+            if isinstance(self.tls, TlsContext) and self.tls.handshake_s > SLOW_HANDSHAKE_S:
                 self._next_accept_at = self._loop.time() + 2 * self.tls.handshake_s
                 return
 
@@ -133,7 +133,7 @@ class Listener:
             if self._socket.fileno() >= 0:
                 self._loop.add_reader(self._socket.fileno(), self._accept)
 
-    async def _open(self, connection: "Connection", sock: socket.socket) -> None:
+    async def _open(self, connection: "AcceptedConnection", sock: socket.socket) -> None:
         options: dict[str, Any] = {}
         if self.tls is not None:
             options = {
@@ -152,7 +152,7 @@ class Listener:
                 # The event loop closes the socket of a failed handshake in its next iteration.
                 self._loop.call_soon(self._remove, connection)
 
-    def _remove(self, connection: "Connection") -> None:
+    def _remove(self, connection: "AcceptedConnection") -> None:
         self._connections.discard(connection)
         self._unused.pop(connection, None)
         self._resume()
@@ -160,7 +160,7 @@ class Listener:
             self._empty.set()
 
 
-class Connection(asyncio.Protocol):
+class AcceptedConnection(asyncio.Protocol):
     """One accepted connection. Forwards the transport's events to the factory's protocol."""
 
     def __init__(self, listener: Listener, sock: socket.socket) -> None:

@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from coord.limits.listener import Connection, Listener
+from coord.limits.listener import AcceptedConnection, Listener
 from coord.limits.scheduler import LoopShare
 from coord.net.sockets import bind_all, bound_ip, resolve
 from coord.ports import Clock
@@ -52,7 +52,7 @@ class BoundedPort:
 async def open_port(
     host: str,
     port: int,
-    factory: Callable[[Connection], asyncio.Protocol],
+    factory: Callable[[AcceptedConnection], asyncio.Protocol],
     *,
     clock: Clock,
     limit: int,

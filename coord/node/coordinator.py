@@ -20,15 +20,15 @@ from coord.core.planning.view import View
 from coord.core.state import Outcome, State
 from coord.engine.port import STALLED_MS, Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
 from coord.errors import CoordError, Unavailable
+from coord.node.apply_monitor import ApplyMonitor, PeerProgress, fallen_behind
 from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
-from coord.node.progress import PeerProgress, Progress, fallen_behind
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
@@ -136,7 +136,7 @@ class Coordinator:
             add_checkpoint=self._add_checkpoint,
             send_report=lambda: self._send_report(self._others),
         )
-        self.progress = Progress()
+        self.apply_monitor = ApplyMonitor()
         self.draining = False
         self.waiting_for: tuple[NodeName, ...] = ()
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
@@ -363,7 +363,7 @@ class Coordinator:
             )
         if leader == self.name:
             return await self._forwarder.serve(method, request, actor)
-        if self.progress.behind:
+        if self.apply_monitor.behind:
             raise fallen_behind(self.name)
         return await self._forwarder.forward(leader, self._new_token(), method, request, actor)
 
@@ -397,7 +397,10 @@ class Coordinator:
 
     @property
     def leading(self) -> bool:
-        return self._replica.leader.phase is Phase.ACTIVE and self.status().role is RaftRole.LEADER
+        return (
+            self._replica.leader.phase is LeaderPhase.ACTIVE
+            and self.status().role is RaftRole.LEADER
+        )
 
     def status(self) -> EngineStatus:
         return self._engine.status() if self._started else NOT_STARTED
@@ -422,8 +425,8 @@ class Coordinator:
         return list(self._waiting.values())
 
     def check_progress(self) -> None:
-        if self.state.applied != self.progress.applied:  # Then no peer's report matters.
-            self.progress.check(self.state.applied, (), peers_needed=0, sync_ms=0)
+        if self.state.applied != self.apply_monitor.applied:  # Then no peer's report matters.
+            self.apply_monitor.check(self.state.applied, (), peers_needed=0, sync_ms=0)
             return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
         peers = [
@@ -437,7 +440,7 @@ class Coordinator:
             if (name := NodeName(report.node)) != self.name and name in ages_ms
         ]
         needed = len(voters) // 2 + (self.name not in voters)
-        self.progress.check(
+        self.apply_monitor.check(
             self.state.applied, peers, peers_needed=needed, sync_ms=self.status().sync_ms
         )
 
@@ -491,7 +494,7 @@ class Coordinator:
             waiter.set_exception(error)
 
     async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
-        if self.progress.behind:
+        if self.apply_monitor.behind:
             raise fallen_behind(self.name)
         token = self._new_token()
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()

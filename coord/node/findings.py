@@ -43,7 +43,7 @@ def find_rollback(
     return None
 
 
-class Findings:
+class FatalFindings:
     """The fatal findings that this node knows of. Without a disk they are kept only in memory."""
 
     def __init__(self, disk: Disk | None = None) -> None:

@@ -74,7 +74,7 @@ Origin = NodeName | None
 """The node that sent a request; None: this node."""
 
 
-class Phase(IntEnum):
+class LeaderPhase(IntEnum):
     FOLLOWING = 0
     CATCHING_UP = 1
     """Elected; entries of earlier leaders may not be applied yet."""
@@ -113,7 +113,7 @@ class Leader:
         cluster_uid: str = "",
     ) -> None:
         """`cluster_uid` is a random value, which this node proposes if the cluster has no UID."""
-        self.phase = Phase.FOLLOWING
+        self.phase = LeaderPhase.FOLLOWING
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
         self._output = LeaderOutput()
@@ -164,20 +164,20 @@ class Leader:
         """Follows changes of Raft leadership and advances the phase. Returns the peers to ask for
         their buffered heartbeats."""
         if not leadership.is_leader:
-            if self.phase is not Phase.FOLLOWING:
+            if self.phase is not LeaderPhase.FOLLOWING:
                 self._step_down()
             return []
-        if self.phase is Phase.FOLLOWING or leadership.raft_term != self._raft_term:
+        if self.phase is LeaderPhase.FOLLOWING or leadership.raft_term != self._raft_term:
             self._step_down()
             self._raft_term = leadership.raft_term
-            self.phase = Phase.CATCHING_UP
+            self.phase = LeaderPhase.CATCHING_UP
             self._collected = set()
             self._deadline_ms = now_ms + LEVEL_WAIT_MS
             return [peer.name for peer in self._engine.status().peers if peer.connected]
-        if self.phase is Phase.CATCHING_UP and state.applied >= leadership.noop_index > 0:
+        if self.phase is LeaderPhase.CATCHING_UP and state.applied >= leadership.noop_index > 0:
             if self._bootstrap(state, now_ms):
                 return []
-            self.phase = Phase.COLLECTING
+            self.phase = LeaderPhase.COLLECTING
             self._noop_index = LogIndex(leadership.noop_index)
             self._deadline_ms = now_ms + COLLECT_MS
             while self._early:
@@ -192,7 +192,7 @@ class Leader:
 
     def _step_down(self) -> None:
         """Discards the leader's state. Nodes resend whatever was not applied."""
-        self.phase = Phase.FOLLOWING
+        self.phase = LeaderPhase.FOLLOWING
         self._batch = RenewalBatch()
         for origin, request_id, _ in self._requests:
             self._output.declined.append((origin, request_id, not_leader()))
@@ -237,7 +237,7 @@ class Leader:
     def try_add_heartbeats(self, heartbeats: peer_pb2.Beats, now_ms: int) -> bool:
         """Fast path for plain heartbeats. False: use `add_heartbeats` in the next step."""
         if (
-            self.phase is not Phase.ACTIVE
+            self.phase is not LeaderPhase.ACTIVE
             or heartbeats.strange
             or heartbeats.reports
             or heartbeats.taken
@@ -250,12 +250,12 @@ class Leader:
         self, origin: Origin, heartbeats: peer_pb2.Beats, state: State, now_ms: int
     ) -> None:
         """Adds a node's heartbeats to the batch, and records the reports that come with them."""
-        if self.phase is Phase.FOLLOWING:
+        if self.phase is LeaderPhase.FOLLOWING:
             return  # They are sent again when a leader is known.
         # The state machine decides whether these sessions still exist.
         since_ms = now_ms - heartbeats.waited_ms
         self._batch.add(heartbeats.handles, heartbeats.sequences, since_ms)
-        if self.phase is Phase.CATCHING_UP:
+        if self.phase is LeaderPhase.CATCHING_UP:
             if heartbeats.strange or heartbeats.reports or heartbeats.taken:
                 heartbeats.ClearField("handles")
                 heartbeats.ClearField("sequences")
@@ -266,7 +266,7 @@ class Leader:
             if handle is not None:
                 if heartbeat.identity in ("", state.sessions[handle].identity):
                     self._batch.add((handle,), (heartbeat.sequence,), since_ms)
-            elif self.phase is Phase.ACTIVE:
+            elif self.phase is LeaderPhase.ACTIVE:
                 unknown = self._output.unknown_sessions.setdefault(origin, [])
                 unknown.append(SessionId(heartbeat.session_id))
         for reported in heartbeats.reports:
@@ -299,7 +299,7 @@ class Leader:
         return session in self._report_sequence
 
     def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
-        if self.phase is Phase.ACTIVE and session in state.sessions:
+        if self.phase is LeaderPhase.ACTIVE and session in state.sessions:
             self._probes[session] = probe
 
     def facts(self, session: Handle) -> MemberFacts | None:
@@ -338,7 +338,7 @@ class Leader:
 
     def add_request(self, origin: Origin, request_id: str, command: bytes) -> None:
         """Queues an encoded command, to be completed and proposed in the next step."""
-        if self.phase is Phase.FOLLOWING:
+        if self.phase is LeaderPhase.FOLLOWING:
             self._output.declined.append((origin, request_id, not_leader()))
         elif len(self._requests) >= REQUESTS_MAX:
             full = TooMuch(
@@ -349,7 +349,7 @@ class Leader:
             self._requests.append((origin, request_id, command))
 
     def add_barriers(self, tokens: Iterable[int]) -> None:
-        if self.phase is not Phase.FOLLOWING:
+        if self.phase is not LeaderPhase.FOLLOWING:
             self._barriers.extend(tokens)
 
     def observe(self, state: State, events: list[Event], now_ms: int) -> None:
@@ -357,7 +357,7 @@ class Leader:
         for event in events:
             match event:
                 case Opened(session) if group := state.groups.get(session.group):
-                    if group.spec.start_grace_ms and self.phase is Phase.ACTIVE:
+                    if group.spec.start_grace_ms and self.phase is LeaderPhase.ACTIVE:
                         self._opened_ms[session.handle] = self._leases.now_ms
                 case Ended(session, _, _):
                     self.reports.pop(session.handle, None)
@@ -379,8 +379,10 @@ class Leader:
                     for move in transition.moves:
                         if move.new:
                             self._granted_ms[transition.group, move.slot, move.term] = since_ms
-                case Passed(tokens) if self.phase is Phase.COMMITTING and self._raft_term in tokens:
-                    self.phase = Phase.ACTIVE
+                case Passed(tokens) if (
+                    self.phase is LeaderPhase.COMMITTING and self._raft_term in tokens
+                ):
+                    self.phase = LeaderPhase.ACTIVE
                     self._output.decisions.append(
                         f"this node leads, in raft term {self._raft_term}"
                     )
@@ -389,7 +391,7 @@ class Leader:
                     pass
         while len(self._granted_ms) > REQUESTS_MAX:
             del self._granted_ms[next(iter(self._granted_ms))]
-        if self.phase is Phase.ACTIVE:
+        if self.phase is LeaderPhase.ACTIVE:
             self.planner.observe(self.view(state), events)
 
     # ---- one step ----
@@ -413,25 +415,25 @@ class Leader:
     def propose_due(self, state: State, now_ms: int) -> None:
         """Proposes whatever is due. Heartbeats go first, so that no lease expires although its
         heartbeat has already arrived."""
-        if self.phase is Phase.FOLLOWING:
+        if self.phase is LeaderPhase.FOLLOWING:
             return
         if self._barriers:
             tokens, self._barriers = tuple(self._barriers), []
             self._propose(Barrier(tokens=tokens))
-        if self.phase is not Phase.CATCHING_UP and (
+        if self.phase is not LeaderPhase.CATCHING_UP and (
             state.feature_level < FEATURE_LEVEL or not state.settings.cluster_uid
         ):
             self._raise_level(state, now_ms)
-        collecting = self.phase is Phase.COLLECTING
+        collecting = self.phase is LeaderPhase.COLLECTING
         if collecting and (not self._awaited or now_ms >= self._deadline_ms):
             self._propose_renewals(state)
-            self.phase = Phase.COMMITTING
+            self.phase = LeaderPhase.COMMITTING
             self._retry_ms = 0
-        if self.phase is Phase.COMMITTING:
+        if self.phase is LeaderPhase.COMMITTING:
             self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
         if self._batch and (now_ms >= self._batch_due_ms or self._leases.due()):
             self._propose_renewals(state)
-        if self.phase is not Phase.ACTIVE:
+        if self.phase is not LeaderPhase.ACTIVE:
             return
         if self._groups_missing and state.feature_level >= FAILSAFE_LEVEL:
             self._bootstrap(state, now_ms)
@@ -533,7 +535,7 @@ class Leader:
 
     @property
     def _batch_due_ms(self) -> int:
-        if self.phase is Phase.CATCHING_UP:
+        if self.phase is LeaderPhase.CATCHING_UP:
             return (
                 self._batch.since_ms
             )  # No batching: members have already waited for the election.
@@ -542,11 +544,11 @@ class Leader:
     def due_in_ms(self, now_ms: int) -> int | None:
         """Time until `propose_due` has work, without new input; None: it has none."""
         delays = [self._batch_due_ms - now_ms] if self._batch else []
-        if self.phase is Phase.COLLECTING:
+        if self.phase is LeaderPhase.COLLECTING:
             delays.append(self._deadline_ms - now_ms if self._awaited else 0)
-        elif self.phase is not Phase.ACTIVE and self._retry_ms:
+        elif self.phase is not LeaderPhase.ACTIVE and self._retry_ms:
             delays.append(self._retry_ms - now_ms)
-        if self.phase is not Phase.ACTIVE:
+        if self.phase is not LeaderPhase.ACTIVE:
             return max(0, min(delays)) if delays else None
         if self._requests or self._barriers:
             return 0

@@ -17,8 +17,8 @@ from coord.core.planning.ranking import Report as Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
 from coord.engine.port import EngineStatus, LogTail
+from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
-from coord.node.progress import Progress
 from coord.store.v1 import peer_pb2
 
 
@@ -134,7 +134,7 @@ class Coordinator(Protocol):
         ...
 
     @property
-    def progress(self) -> Progress:
+    def apply_monitor(self) -> ApplyMonitor:
         """As of the last `check_progress`."""
         ...
 

@@ -32,7 +32,7 @@ from coord.errors import (
 from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
-from coord.node.leader import Leader, LeaderOutput, Phase
+from coord.node.leader import Leader, LeaderOutput, LeaderPhase
 from coord.node.pending import PendingRequests
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
@@ -179,7 +179,9 @@ class Replica:
         if message.HasField("node_report"):
             self.leader.peer_levels[peer] = message.node_report.feature_level
             self._engine.observe_report(peer, message.node_report)
-            leads = message.node_report.role == "leader" and self.leader.phase is Phase.FOLLOWING
+            leads = (
+                message.node_report.role == "leader" and self.leader.phase is LeaderPhase.FOLLOWING
+            )
             self.cluster_clock.receive(peer, message.node_report, from_leader=leads)
         batched = message.HasField("beats") and self.leader.try_add_heartbeats(
             message.beats, self._now_ms()
@@ -552,7 +554,7 @@ class Replica:
         leadership = self._engine.leadership()
         if (leadership.leader, leadership.is_leader) != (
             self._leader_name,
-            self.leader.phase is not Phase.FOLLOWING,
+            self.leader.phase is not LeaderPhase.FOLLOWING,
         ):
             return 0  # The next step sees the engine's new role.
         return max(0, min(delays))

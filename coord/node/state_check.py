@@ -22,7 +22,7 @@ from coord.core.nodes import Roster
 from coord.core.state import State
 from coord.engine.port import Contradiction, RolledBack
 from coord.errors import BrokenInvariant, CoordError, StorageError
-from coord.node.findings import Findings, find_rollback, is_fatal
+from coord.node.findings import FatalFindings, find_rollback, is_fatal
 from coord.ports import Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.states import state_digest
@@ -47,7 +47,7 @@ class StateDiverged(StorageError):
     """This node's state differs from that of a majority of the voters."""
 
 
-class Cluster(Protocol):
+class CheckedNode(Protocol):
     """What the check needs from the coordinator."""
 
     @property
@@ -65,7 +65,7 @@ class Cluster(Protocol):
 class StateCheck:
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: CheckedNode,
         thread: Executor,
         *,
         add_checkpoint: Callable[[], None],
@@ -77,7 +77,7 @@ class StateCheck:
         self._send_report = send_report
         self._digests: deque[peer_pb2.Checkpoint] = deque(maxlen=CHECKPOINTS_KEPT)
         self._findings: dict[str, peer_pb2.Divergence] = {}
-        self._fatal = Findings()
+        self._fatal = FatalFindings()
         self._last_reports: dict[str, peer_pb2.NodeReport] = {}
         self._rollbacks: dict[str, peer_pb2.Divergence] = {}
         """Found in reports since the last comparison."""
@@ -87,7 +87,7 @@ class StateCheck:
 
     def load_findings(self, disk: Disk) -> None:
         """Reads the fatal findings from this disk, and stores later ones there."""
-        self._fatal = Findings(disk)
+        self._fatal = FatalFindings(disk)
         self._findings = dict(self._fatal.by_node)
 
     def on_report(self, report: peer_pb2.NodeReport) -> None:
@@ -213,7 +213,7 @@ def compare(
     return findings
 
 
-def divergences(cluster: Cluster) -> list[peer_pb2.Divergence]:
+def divergences(cluster: CheckedNode) -> list[peer_pb2.Divergence]:
     """What this node has found so far, updated with the newest reports."""
     reports = cluster.nodes()
     previous = [

@@ -16,7 +16,7 @@ from coord.server.admin.queries import find_group
 from coord.server.rpc.auth import audit_actor
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.context import Context, handler_timeout_ms
-from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Dispatcher
+from coord.server.rpc.dispatch import TIMEOUT_MS, AdminCall, Dispatcher
 from coord.server.rpc.headers import Headers
 from coord.server.watch import ISOLATED_MS, WatchHub
 from coord.wire.api import slot_to_proto
@@ -57,7 +57,9 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         self, request: discovery_pb2.ListMembersRequest, context: Context
     ) -> object:
         await self._ensure_consistency(request.consistency, context)
-        call = Call(actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
+        call = AdminCall(
+            actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS)
+        )
         response = await self._dispatcher.dispatch("ListMembers", request, call)
         # The response is already serialized. Protobuf merges concatenated messages.
         nodes = discovery_pb2.ListMembersResponse()

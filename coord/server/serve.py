@@ -17,9 +17,9 @@ from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.admin.backup import Backups
-from coord.server.admin.configuration import Configuration
+from coord.server.admin.configuration import ConfigurationHandlers
 from coord.server.admin.drills import Drills
-from coord.server.admin.membership import Membership
+from coord.server.admin.membership import MembershipHandlers
 from coord.server.admin.operations import CLUSTER_SLOTS_MAX, Operations
 from coord.server.admin.queries import Queries
 from coord.server.admin.schedule import Schedules
@@ -49,7 +49,7 @@ GRACE_S: Final = 0.2
 
 
 @dataclass(slots=True)
-class Server:
+class ApiServer:
     """A running server. `port` is the bound port, which matters if the address had port 0."""
 
     port: int
@@ -103,7 +103,7 @@ async def start_server(
     config: Config | None = None,
     wrapper: Wrapper | None = None,
     ips: Sequence[str] = (),
-) -> Server:
+) -> ApiServer:
     """Serves `coordinator` at `address` (host:port; with port 0 the kernel chooses).
 
     `credentials`: None disables TLS.
@@ -137,9 +137,9 @@ async def start_server(
     submitter, drills = CommandSubmitter(coordinator, rng), Drills(coordinator, rng)
     scheduler = Scheduler(coordinator, drills, rng)
     operations = Operations(coordinator, headers, queries, submitter, drills)
-    membership = Membership(coordinator, headers, submitter)
+    membership = MembershipHandlers(coordinator, headers, submitter)
     schedules = Schedules(coordinator, headers, submitter, scheduler)
-    configuration = Configuration(coordinator, headers, submitter, CLUSTER_SLOTS_MAX)
+    configuration = ConfigurationHandlers(coordinator, headers, submitter, CLUSTER_SLOTS_MAX)
     dispatcher = Dispatcher(
         coordinator,
         [queries, Backups(coordinator, headers), operations, schedules, membership, configuration],
@@ -169,7 +169,7 @@ async def start_server(
         asyncio.create_task(report_stalls(coordinator, members, interceptor)),
         *([asyncio.create_task(timing_monitor.run())] if timing_monitor else []),
     )
-    return Server(
+    return ApiServer(
         port,
         members,
         dispatcher,

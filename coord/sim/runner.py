@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from coord.core.ids import GroupName
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 from coord.sim.checks.minority import MinorityPhase
 from coord.sim.checks.outage import check_outage
 from coord.sim.checks.safety import SafetyChecker
@@ -386,7 +386,7 @@ class Simulation:
     def ready_leader(self) -> SimNode | None:
         """The leader, if it has caught up and makes decisions."""
         leader = self.leader()
-        return leader if leader and leader.replica.leader.phase is Phase.ACTIVE else None
+        return leader if leader and leader.replica.leader.phase is LeaderPhase.ACTIVE else None
 
     def request_id(self, prefix: str) -> str:
         self._requests += 1

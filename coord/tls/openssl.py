@@ -20,16 +20,16 @@ INVALID_PURPOSE: Final = 26
 """OpenSSL's X509_V_ERR_INVALID_PURPOSE."""
 
 
-class Context(ssl.SSLContext):
+class TlsContext(ssl.SSLContext):
     handshake_s: float = 0.0
     """The CPU time that a server needs for one handshake, if it was measured."""
 
 
 def create_context(
     *, server: bool, ca: bytes | None = None, cert: bytes | None = None, key: bytes | None = None
-) -> Context:
+) -> TlsContext:
     """With `ca`, the context requires a certificate from the other side. Raises ssl.SSLError."""
-    context = Context(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+    context = TlsContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     if ca is not None:
         with as_file(ca) as path:
             context.load_verify_locations(path)

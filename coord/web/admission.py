@@ -19,7 +19,7 @@ from coord.limits.scheduler import LoopShare
 from coord.ports import Clock
 from coord.web.errors import error_response
 from coord.web.probes import is_probe
-from coord.web.sender import Sender
+from coord.web.sender import ResponseSender
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +35,7 @@ class Admission:
         self.pages = LoopShare(clock, PAGES_SHARE, overhead_s=REQUEST_OVERHEAD_S)
         self._probes = LoopShare(clock, PROBES_SHARE, overhead_s=REQUEST_OVERHEAD_S)
         self.guards = HttpGuards(self._probes, log)
-        self.sender = Sender(self.guards)
+        self.sender = ResponseSender(self.guards)
         self._pages_max = max(1, connections_max // 2)
         self._pages_per_client_max = max(1, self._pages_max * 3 // 4)
         self._pages_in_progress: Counter[str] = Counter()

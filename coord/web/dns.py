@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.errors import ConfigError
 from coord.limits.descriptors import DNS_MAX
-from coord.limits.listener import Connection
+from coord.limits.listener import AcceptedConnection
 from coord.limits.logs import RateLimitedLog
 from coord.limits.scheduler import LoopShare
 from coord.limits.tcp_port import BoundedPort, open_port
@@ -37,7 +37,7 @@ class _StreamProtocol(asyncio.StreamReaderProtocol):
     """Bounds unread input. The base class pauses only after it has stored a read of any size."""
 
     unread = 0
-    connection: Connection
+    connection: AcceptedConnection
 
     def data_received(self, data: bytes) -> None:
         self.unread += len(data)
@@ -59,7 +59,7 @@ class DnsServer:
         self._share = LoopShare(self._clock, SHARE)
         self._log = RateLimitedLog(log)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._connections: set[Connection] = set()
+        self._connections: set[AcceptedConnection] = set()
         self._udp: list[socket.socket] = []
         self._tcp: BoundedPort | None = None
 
@@ -117,7 +117,7 @@ class DnsServer:
                     sock.sendmsg([answer], [_source(*item) for item in received], 0, address)
             await asyncio.sleep(0)
 
-    def _create_protocol(self, connection: Connection) -> asyncio.Protocol:
+    def _create_protocol(self, connection: AcceptedConnection) -> asyncio.Protocol:
         def start(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             # `drain` then waits until the kernel has the whole answer, so an abort loses none.
             writer.transport.set_write_buffer_limits(0)

@@ -14,7 +14,7 @@ SEND_TIMEOUT_S: Final = 60.0
 """For one response or event."""
 
 
-class Sender:
+class ResponseSender:
     def __init__(self, guards: HttpGuards) -> None:
         self._guards = guards
         self._bodies: dict[HttpGuard, bytes] = {}

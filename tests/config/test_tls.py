@@ -10,7 +10,7 @@ import pytest
 
 from coord.config import Config
 from coord.config.certs import create_authority, find_problems, issue
-from coord.config.tls import Identity, load_identity
+from coord.config.tls import TlsIdentity, load_identity
 from coord.errors import ConfigError
 
 Loader = Callable[..., Config]
@@ -32,7 +32,7 @@ def config(load_config: Loader) -> Config:
     return load_config("", "insecure = true", FILES)
 
 
-def require_identity(config: Config, name: str) -> Identity:
+def require_identity(config: Config, name: str) -> TlsIdentity:
     found = load_identity(config, name)
     assert found is not None
     return found

@@ -9,7 +9,7 @@ import pytest
 
 from coord.config import Config, load
 from coord.config.certs import create_authority, issue, renew, retire_authority, rotate_authority
-from coord.daemon.credentials import Credentials, LoadedTls
+from coord.daemon.credentials import LoadedTls, NodeCredentials
 from coord.errors import Unauthenticated
 from coord.server.rpc.auth import Authorizer
 from coord.store.v1 import peer_pb2
@@ -42,7 +42,7 @@ class RunningNode:
         issue(folder, "n1", hosts=["127.0.0.1"])
         self.authorizer = Authorizer(SystemClock(), ["n1"])
         load_config: Callable[[], Config] = lambda: load(self.file)  # noqa: E731
-        self.credentials = Credentials(load_config(), "n1", self.authorizer, load_config)
+        self.credentials = NodeCredentials(load_config(), "n1", self.authorizer, load_config)
         self.loaded: list[LoadedTls] = []
         self.credentials.subscribe(self._apply)
 

@@ -10,7 +10,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
-from coord.daemon.peers import Addresses, Peers
+from coord.daemon.peers import PeerAddresses, Peers
 from coord.errors import ConfigError
 from coord.server.rpc.auth import Authorizer
 from coord.sim.env.disk import MemoryDisk
@@ -82,7 +82,7 @@ def test_an_uncommitted_roster_is_dropped_once_the_state_passes_its_index() -> N
 
 def test_both_addresses_are_tried_if_roster_and_file_differ() -> None:
     roster = make_peers().initial_roster()
-    found = Addresses(roster, {N2: "elsewhere:1"})
+    found = PeerAddresses(roster, {N2: "elsewhere:1"})
     assert {found[N2] for _ in range(4)} == {"elsewhere:1", CONFIG.node(N2).peer}
 
 

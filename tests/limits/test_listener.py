@@ -9,7 +9,7 @@ import ssl
 import pytest
 
 from coord.config.certs import create_authority, issue
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from coord.limits.listener import Listener
 from tests.support.engine.linked_nodes import contexts, read_until_closed
 from tests.support.waiting import until
@@ -157,7 +157,7 @@ def test_accepting_resumes_after_descriptors_ran_out(run):
 
 def test_slow_handshakes_are_spaced_out(run, tmp_path):
     files = [create_authority(tmp_path), *issue(tmp_path, "n1")]
-    identity = Identity(*files, *(path.read_bytes() for path in files))
+    identity = TlsIdentity(*files, *(path.read_bytes() for path in files))
 
     async def scenario():
         server, client = identity.peer_contexts()

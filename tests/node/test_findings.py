@@ -10,7 +10,7 @@ from coord.core.nodes import initial_roster
 from coord.daemon.quarantine import check_quarantine, run_until_finding
 from coord.engine.port import Contradiction, RolledBack
 from coord.errors import ConfigError
-from coord.node.findings import NAME, Findings, find_rollback
+from coord.node.findings import NAME, FatalFindings, find_rollback
 from coord.node.state_check import StateCheck, StateDiverged
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
@@ -29,15 +29,15 @@ def n3(**fields):
 
 def test_a_finding_of_a_peer_survives_a_power_loss_and_a_failed_write():
     disk = MemoryDisk()
-    findings, report = Findings(disk), NodeReport(node="n1", divergences=[finding()])
+    findings, report = FatalFindings(disk), NodeReport(node="n1", divergences=[finding()])
     disk.failing = {"sync"}
     findings.update([], [report], THREE)
     disk.failing = set()
     findings.update([], [], THREE)
     disk.crash(SeededRandom(1))
-    assert Findings(disk).by_node == {"n3": finding()}
+    assert FatalFindings(disk).by_node == {"n3": finding()}
     disk.replace(NAME, b"\xff")
-    assert Findings(disk).by_node == {}
+    assert FatalFindings(disk).by_node == {}
 
 
 @pytest.mark.parametrize(
@@ -54,9 +54,9 @@ def test_a_finding_of_a_peer_survives_a_power_loss_and_a_failed_write():
 )
 def test_what_ends_a_finding(kind, reports, roster, stays):
     disk = MemoryDisk()
-    Findings(disk).update([finding(kind)], [], THREE)
-    Findings(disk).update([], reports, roster)
-    assert bool(Findings(disk).by_node) == stays
+    FatalFindings(disk).update([finding(kind)], [], THREE)
+    FatalFindings(disk).update([], reports, roster)
+    assert bool(FatalFindings(disk).by_node) == stays
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from coord.engine.port import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
 from coord.node.cluster_clock import ClusterClock
-from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, Phase
+from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, LeaderPhase
 from coord.node.port import MemberFacts
 from coord.store.v1.peer_pb2 import Beats, Held
 from coord.wire.commands import encode_command
@@ -61,13 +61,13 @@ class Node(Log):
     def reach(self, phase):
         self.engine.lead()
         self.update()
-        if phase >= Phase.COLLECTING:
+        if phase >= LeaderPhase.COLLECTING:
             self.update()
-        if phase >= Phase.COMMITTING:
+        if phase >= LeaderPhase.COMMITTING:
             self.held("n2")
             self.held("n3")
             assert self.step() == [FIRST_BARRIER]
-        if phase >= Phase.ACTIVE:
+        if phase >= LeaderPhase.ACTIVE:
             self.apply(FIRST_BARRIER)
         assert self.leader.phase is phase
         return self
@@ -101,7 +101,7 @@ class Node(Log):
 
 def active(**spec):
     """An active leader with nothing to do, a primary with handle 1 and a standby."""
-    node = Node(**spec).reach(Phase.ACTIVE)
+    node = Node(**spec).reach(LeaderPhase.ACTIVE)
     node.primary, node.standby = node.grant(node.join("a")), node.join("b")
     assert node.step() == []
     return node
@@ -117,7 +117,7 @@ def test_a_follower_keeps_nothing_for_a_later_term():
     node.request()
     assert (node.step(), node.due_in_ms) == ([], None)
     assert node.declined == [("n2", "r", NotLeader)]
-    assert node.reach(Phase.ACTIVE).step(1000) == []
+    assert node.reach(LeaderPhase.ACTIVE).step(1000) == []
 
 
 def test_a_new_leader_asks_connected_peers_and_waits_for_its_first_entry():
@@ -126,9 +126,9 @@ def test_a_new_leader_asks_connected_peers_and_waits_for_its_first_entry():
     node.engine.lead(noop_index=0)
     assert node.update() == ["n2", "n3"]
     for noop_index, phase in (
-        (0, Phase.CATCHING_UP),
-        (2, Phase.CATCHING_UP),
-        (1, Phase.COLLECTING),
+        (0, LeaderPhase.CATCHING_UP),
+        (2, LeaderPhase.CATCHING_UP),
+        (1, LeaderPhase.COLLECTING),
     ):
         node.engine.lead(noop_index=noop_index)
         assert (node.step(), node.leader.phase) == ([], phase)
@@ -138,7 +138,7 @@ def test_a_new_leader_asks_connected_peers_and_waits_for_its_first_entry():
 def test_it_waits_only_for_peers_that_follow_it_and_have_not_answered():
     node = Node()
     node.engine.peers += (PeerStatus("n4", False, 1), PeerStatus("n5", True, 0))
-    node.reach(Phase.CATCHING_UP).held("n2")
+    node.reach(LeaderPhase.CATCHING_UP).held("n2")
     node.update()
     node.held("n3", round=RAFT_TERM - 1, handles=[2], sequences=[2])
     assert (node.step(), node.due_in_ms) == ([], COLLECT_MS)
@@ -151,7 +151,7 @@ def test_it_expires_nothing_and_serves_no_request_until_its_barrier_is_applied()
     node = Node()
     node.grant(node.join("a"))
     node.leases.now_ms += 9000
-    node.reach(Phase.COLLECTING).request()
+    node.reach(LeaderPhase.COLLECTING).request()
     assert node.step(COLLECT_MS - 1) == []
     assert node.step(1) == [FIRST_BARRIER]
     node.apply(c.Barrier(tokens=(RAFT_TERM - 1,)))
@@ -173,7 +173,7 @@ def test_it_expires_nothing_and_serves_no_request_until_its_barrier_is_applied()
     ],
 )
 def test_while_it_catches_up_it_renews_at_once_and_keeps_what_needs_the_state(part):
-    node = Node().reach(Phase.CATCHING_UP)
+    node = Node().reach(LeaderPhase.CATCHING_UP)
     node.engine.lead(noop_index=2)
     node.beats(handles=[9], sequences=[1], **part)
     assert node.due_in_ms == 0
@@ -194,12 +194,14 @@ def test_a_new_term_starts_without_the_state_of_the_last(elected_again):
     node.request()
     node.engine.lead(RAFT_TERM + 1) if elected_again else node.engine.follow("n2")
     node.update()
-    assert node.leader.phase is (Phase.CATCHING_UP if elected_again else Phase.FOLLOWING)
+    assert node.leader.phase is (
+        LeaderPhase.CATCHING_UP if elected_again else LeaderPhase.FOLLOWING
+    )
     assert node.declined == [("n2", "r", NotLeader)]
     view = node.leader.view(node.state)
     assert not any((view.reports, view.probes, view.reported, view.opened_ms, view.owner_progress))
     assert node.due_in_ms is None
-    assert node.reach(Phase.ACTIVE).step(WINDOW_MS) == []
+    assert node.reach(LeaderPhase.ACTIVE).step(WINDOW_MS) == []
 
 
 # ---- bootstrap and feature level ----
@@ -209,7 +211,7 @@ def test_an_empty_cluster_is_founded_before_anything_else():
     node = Node()
     node.state = State(applied=1)
     found = c.Found(settings=SETTINGS, at_ms=WALL_MS)
-    assert node.reach(Phase.CATCHING_UP).step() == [found]
+    assert node.reach(LeaderPhase.CATCHING_UP).step() == [found]
     assert (node.step(RETRY_MS - 1), node.due_in_ms) == ([], 1)
     assert node.step(1) == [found]
     node.apply(found)
@@ -222,13 +224,13 @@ def test_an_empty_cluster_is_founded_before_anything_else():
 def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
     node = Node((PLAIN, FAILSAFE))
     node.state.feature_level = 0
-    [found] = node.reach(Phase.CATCHING_UP).step()
+    [found] = node.reach(LeaderPhase.CATCHING_UP).step()
     assert found.groups == (PLAIN,)
     node.apply(found)
     assert (node.step(), node.due_in_ms) == ([], None)
-    assert (node.step(LEVEL_WAIT_MS - 1), node.leader.phase) == ([], Phase.CATCHING_UP)
+    assert (node.step(LEVEL_WAIT_MS - 1), node.leader.phase) == ([], LeaderPhase.CATCHING_UP)
     if not in_time:
-        assert (node.step(1), node.leader.phase) == ([], Phase.COLLECTING)
+        assert (node.step(1), node.leader.phase) == ([], LeaderPhase.COLLECTING)
         assert "group 'f' is in failsafe mode" in node.output.decisions[0]
         node.apply(*node.step(COLLECT_MS))
     node.leader.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
@@ -244,7 +246,7 @@ def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
     node = Node((FAILSAFE,))
     node.state.feature_level = 0
     node.join("a")
-    assert node.reach(Phase.COLLECTING).due_in_ms == COLLECT_MS
+    assert node.reach(LeaderPhase.COLLECTING).due_in_ms == COLLECT_MS
 
 
 @pytest.mark.parametrize(
@@ -266,14 +268,14 @@ def test_the_feature_level_is_raised_to_what_every_node_supports(present, peer, 
 
 
 def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
-    node = Node(uid="new").reach(Phase.COLLECTING)
+    node = Node(uid="new").reach(LeaderPhase.COLLECTING)
     assert node.step() == [c.RaiseLevel(level=FEATURE_LEVEL, cluster_uid="new")]
     node.state.settings = replace(SETTINGS, cluster_uid="old")
     assert node.step(RETRY_MS) == [FIRST_BARRIER]
 
 
 def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
-    node = Node(uid="new").reach(Phase.COLLECTING)
+    node = Node(uid="new").reach(LeaderPhase.COLLECTING)
     node.state.feature_level = FAILSAFE_LEVEL
     node.leader.peer_levels.update(n2=FEATURE_LEVEL, n3=FAILSAFE_LEVEL)
     node.engine.peers = tuple(PeerStatus(name, True, 0, 0) for name in ("n2", "n3"))
@@ -305,7 +307,7 @@ def test_only_plain_heartbeats_at_an_active_leader_take_the_fast_path():
     node = active()
     for part in ("strange", "reports", "taken"):
         assert not node.leader.try_add_heartbeats(Beats(**{part: [{}]}), 0)
-    assert not Node().reach(Phase.COMMITTING).leader.try_add_heartbeats(Beats(), 0)
+    assert not Node().reach(LeaderPhase.COMMITTING).leader.try_add_heartbeats(Beats(), 0)
 
 
 def test_a_heartbeat_that_has_arrived_is_proposed_before_the_expiry():
@@ -318,7 +320,7 @@ def test_a_heartbeat_that_has_arrived_is_proposed_before_the_expiry():
 
 
 def test_only_an_active_leader_declares_a_session_unknown():
-    node = Node().reach(Phase.COMMITTING)
+    node = Node().reach(LeaderPhase.COMMITTING)
     node.beats(strange=[{"session_id": b"x"}])
     node.apply(FIRST_BARRIER)
     node.beats(strange=[{"session_id": b"y"}])
@@ -364,7 +366,7 @@ def test_the_delay_of_a_takeover_counts_from_the_decision(requested, commit_ms, 
 
 def test_only_the_latest_grants_wait_for_their_confirmation(monkeypatch):
     monkeypatch.setattr(module, "REQUESTS_MAX", 2)
-    node = Node(slots=3).reach(Phase.ACTIVE)
+    node = Node(slots=3).reach(LeaderPhase.ACTIVE)
     session = node.join("a")
     for slot in range(3):
         node.grant(session, slot)
@@ -530,7 +532,7 @@ def test_requests_that_cannot_be_proposed_are_declined(monkeypatch):
 @pytest.mark.parametrize("requested", [False, True])
 def test_a_transfer_of_many_slots_is_proposed_in_parts(monkeypatch, requested):
     monkeypatch.setattr(transfers, "GRANTS_PER_ENTRY", 2)
-    node = Node(slots=5).reach(Phase.ACTIVE)
+    node = Node(slots=5).reach(LeaderPhase.ACTIVE)
     node.join("a")
     parts = node.step()
     if requested:

@@ -10,7 +10,7 @@ from coord.core.state import Cause, GroupSpec
 from coord.errors import ConfigError, TooMuch
 from coord.node import heartbeats, pending
 from coord.node import replica as replica_module
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 
 
 def follower_of(replicas):
@@ -134,7 +134,7 @@ def test_a_minority_grants_nothing_and_acknowledges_nothing(replicas):
     acked = len(replicas.acked(leader, session))
     send_heartbeats(replicas, {session: leader}, 3000)
     assert len(replicas.acked(leader, session)) == acked
-    assert leader.replica.leader.phase is Phase.FOLLOWING, "it has stepped down"
+    assert leader.replica.leader.phase is LeaderPhase.FOLLOWING, "it has stepped down"
 
 
 def test_a_restarted_node_keeps_its_state_and_restarts_every_lease(replicas):

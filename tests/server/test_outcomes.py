@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2, member_pb2
 from coord.client.transport.channel import error_of
 from coord.core.commands import DeleteGroup
 from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.system import SystemClock
 from tests.support.node.loops import running
 from tests.support.server.members import join, stop_members
@@ -105,7 +105,7 @@ async def test_a_forwarded_read_is_unavailable_when_the_leader_is_silent():
         request = admin_pb2.ExplainRequest(group="g")
         with pytest.raises(Unavailable):
             await cluster.followers[0].server.dispatcher.dispatch(
-                "Explain", request, Call(timeout_ms=10)
+                "Explain", request, AdminCall(timeout_ms=10)
             )
 
 
@@ -125,7 +125,7 @@ async def test_an_uncommitted_membership_change_is_unknown():
         cluster.partition()
         with pytest.raises(OutcomeUnknown):
             await cluster.leader.server.dispatcher.dispatch(
-                "AddNode", ADD_NODE, Call(timeout_ms=500)
+                "AddNode", ADD_NODE, AdminCall(timeout_ms=500)
             )
         await appended(cluster.leader)
 

@@ -9,7 +9,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.certs import create_authority, issue
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from coord.limits import http, tcp_port
 from coord.limits.descriptors import HTTP_MAX
 from coord.limits.scheduler import BURST_S
@@ -40,7 +40,7 @@ async def test_idle_connections_do_not_lock_out_a_health_check(serving):
 
 async def test_connections_count_before_their_tls_handshake(serving, tmp_path):
     files = [create_authority(tmp_path), *issue(tmp_path, "n1", hosts=["127.0.0.1"])]
-    tls = Identity(*files, *(path.read_bytes() for path in files)).http_context()
+    tls = TlsIdentity(*files, *(path.read_bytes() for path in files)).http_context()
     trusting = ssl.create_default_context(cafile=files[0])
     async with (
         serving(tls=tls, connections_max=8) as port,

@@ -10,7 +10,7 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.config.access import Access, Role
 from coord.config.certs import create_authority, issue
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from coord.errors import PermissionDenied, Unauthenticated
 from coord.server.rpc.auth import Authorizer
 from coord.sim.env.rng import SimRandomSource
@@ -106,7 +106,7 @@ async def test_client_certificate_signs_in_without_a_token(tmp_path: Path) -> No
     ca = create_authority(tmp_path)
     paths = [*issue(tmp_path, "n1", hosts=["127.0.0.1"]), *issue(tmp_path, "otto", kind="client")]
     files = [ca, *paths[:2]]
-    identity = Identity(*files, *(path.read_bytes() for path in files))
+    identity = TlsIdentity(*files, *(path.read_bytes() for path in files))
     authorizer = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
     sessions = OperatorSessions(
         authorizer, FakeApi(), SystemClock(), SimRandomSource("pages"), host=""

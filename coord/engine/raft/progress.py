@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from coord.engine.raft.snapshot_transfer import EntrySender, Transfer
+from coord.engine.raft.snapshot_transfer import EntrySender, TransferPosition
 from coord.engine.window import SLOWEST_BYTES_PER_S, Window
 
 IN_FLIGHT_BYTES = 8 << 20
@@ -27,13 +27,13 @@ class Sent(NamedTuple):
     """How much of `size` counts against the window."""
     queued_s: float
     """How long the bulk data up to this message can take on a slow link."""
-    transfer: Transfer | None
+    transfer: TransferPosition | None
     end: int
     """The bytes of `transfer` that the follower has after this message."""
 
 
 @dataclass(slots=True)
-class Progress:
+class FollowerProgress:
     """One follower's progress during one leader's term."""
 
     last_contact_s: float
@@ -60,11 +60,16 @@ class Progress:
             self._in_flight_bytes >= IN_FLIGHT_BYTES or len(self._in_flight) >= IN_FLIGHT_MESSAGES
         )
 
-    def may_send(self, transfer: Transfer) -> bool:
+    def may_send(self, transfer: TransferPosition) -> bool:
         return transfer.offset < transfer.size and self.window.room > 0 and not self.full
 
     def record_send(
-        self, now_s: float, size: int = 0, *, bulk: int = 0, transfer: Transfer | None = None
+        self,
+        now_s: float,
+        size: int = 0,
+        *,
+        bulk: int = 0,
+        transfer: TransferPosition | None = None,
     ) -> int:
         """Records a message with `size` bytes of data and returns its sequence number."""
         self.sequence += 1
@@ -79,7 +84,7 @@ class Progress:
             self._parts.append(self._in_flight[-1])
         return self.sequence
 
-    def record_piece(self, now_s: float, transfer: Transfer, size: int) -> int:
+    def record_piece(self, now_s: float, transfer: TransferPosition, size: int) -> int:
         return self.record_send(now_s, size, bulk=size, transfer=transfer)
 
     def expect_silence(self, now_s: float) -> None:
@@ -131,7 +136,7 @@ class Progress:
         self.large_entry, self.prefers_log_to = None, 0
         return True
 
-    def reconnected(self, now_s: float) -> "Progress":
+    def reconnected(self, now_s: float) -> "FollowerProgress":
         """The progress on a new link: all in flight is lost, and the path or release may differ."""
         contact_s = min(self.last_contact_s, now_s)
-        return Progress(contact_s, self.sequence, _repaired_at=self.sequence)
+        return FollowerProgress(contact_s, self.sequence, _repaired_at=self.sequence)

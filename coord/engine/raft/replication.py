@@ -24,7 +24,7 @@ from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import UNKNOWN, Membership
-from coord.engine.raft.progress import Progress
+from coord.engine.raft.progress import FollowerProgress
 from coord.engine.raft.sending import Sender
 from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.snapshot_transfer import EntryReceiver, OutgoingSnapshot, SnapshotReceiver
@@ -61,7 +61,7 @@ class Replicator:
         self.journal = journal
         self._clock = clock
         self._election_min_s = settings.election_min_ms / 1000
-        self.progress: dict[NodeName, Progress] = {}
+        self.progress: dict[NodeName, FollowerProgress] = {}
         self.backoff = Backoff(settings, clock)
         self.slow_links = SlowLinks(settings, clock, self.backoff)
         self.elections = Elections(
@@ -168,7 +168,7 @@ class Replicator:
             for node in membership.roster.nodes
             if node.name != self.name and previous_since.get(node.name) != node.since
         ]
-        self.progress |= {peer: Progress(self._clock.engine_s()) for peer in new}
+        self.progress |= {peer: FollowerProgress(self._clock.engine_s()) for peer in new}
         learners = [peer for peer in membership.others if peer not in membership.voters]
         self.core.set_members(membership.voters, learners, new)
 
@@ -411,7 +411,7 @@ class Replicator:
     def on_become_leader(self, no_op: tuple[LogIndex, int]) -> None:
         """Resets the followers' progress. `no_op`: (index, term) of the term's first entry."""
         now_s = self._clock.engine_s()
-        self.progress = {other: Progress(now_s) for other in self.membership.others}
+        self.progress = {other: FollowerProgress(now_s) for other in self.membership.others}
         self.transferee = None
         self.ready.appended.append(no_op)
 

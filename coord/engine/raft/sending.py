@@ -14,7 +14,7 @@ from typing import Any
 
 from coord.core.ids import NodeName
 from coord.engine.raft.core import RaftCore
-from coord.engine.raft.progress import Progress, Sent
+from coord.engine.raft.progress import FollowerProgress, Sent
 from coord.engine.raft.snapshot_transfer import (
     NOT_APPENDED,
     EntrySender,
@@ -70,7 +70,7 @@ class Sender:
     def admit(
         self,
         proposals: Sequence[tuple[int, bytes]],
-        voters: Mapping[NodeName, Progress],
+        voters: Mapping[NodeName, FollowerProgress],
         quorum: int,
     ) -> list[tuple[int, bytes]]:
         """The proposals to append now, from these and earlier ones. `voters` are the other ones."""
@@ -116,7 +116,7 @@ class Sender:
                 peer: one for peer, one in self._transfers.items() if one.used_s > oldest_s
             }
 
-    def send(self, peer: NodeName, progress: Progress, *, heartbeat: bool) -> None:
+    def send(self, peer: NodeName, progress: FollowerProgress, *, heartbeat: bool) -> None:
         """Sends what the follower lacks, as far as the limits allow. With `heartbeat`, it gets at
         least one message."""
         before = progress.sequence
@@ -139,7 +139,7 @@ class Sender:
                 self._send_append(peer, progress.record_send(self._clock.engine_s()))
 
     def on_reply(
-        self, peer: NodeName, progress: Progress, sent: Sent, reply: peer_pb2.AppendReply
+        self, peer: NodeName, progress: FollowerProgress, sent: Sent, reply: peer_pb2.AppendReply
     ) -> None:
         """Continues a transfer from what the follower says that it has."""
         transfer = sent.transfer
@@ -162,7 +162,7 @@ class Sender:
 
     # ---- entries ----
 
-    def _send_entries(self, peer: NodeName, progress: Progress) -> None:
+    def _send_entries(self, peer: NodeName, progress: FollowerProgress) -> None:
         journal, window, urgent = self._journal, progress.window, self._urgent_bytes
         next_index, first, last = (
             self.core.next_index(peer),
@@ -192,7 +192,7 @@ class Sender:
             urgent, next_index = max(0, urgent - size), next_index + len(entries)
             self.core.set_next_index(peer, next_index)
 
-    def _ahead_for(self, peer: NodeName, progress: Progress) -> EntrySender | None:
+    def _ahead_for(self, peer: NodeName, progress: FollowerProgress) -> EntrySender | None:
         """The request to send ahead, for a follower that has been sent the whole log."""
         if not (self._held and progress.takes_parts):
             return None
@@ -202,7 +202,9 @@ class Sender:
             self._ahead[peer] = EntrySender((COMMAND + self._held[0][1], NOT_APPENDED, 0))
         return self._ahead[peer]
 
-    def _send_part(self, peer: NodeName, progress: Progress, entry: EntrySender, size: int) -> None:
+    def _send_part(
+        self, peer: NodeName, progress: FollowerProgress, entry: EntrySender, size: int
+    ) -> None:
         part = entry.part(size)
         sequence = progress.record_piece(self._clock.engine_s(), entry, len(part.data))
         self._send_append(peer, sequence, part=part)
@@ -225,7 +227,7 @@ class Sender:
 
     # ---- snapshots ----
 
-    def _snapshot_for(self, peer: NodeName, progress: Progress) -> SnapshotSender | None:
+    def _snapshot_for(self, peer: NodeName, progress: FollowerProgress) -> SnapshotSender | None:
         """The transfer that the follower needs; None: it gets entries."""
         next_index, newest = self.core.next_index(peer), self._newest_snapshot()
         is_compacted = next_index <= self._journal.first_index
@@ -250,7 +252,7 @@ class Sender:
         return transfer
 
     def _send_chunk(
-        self, peer: NodeName, progress: Progress, transfer: SnapshotSender, size: int
+        self, peer: NodeName, progress: FollowerProgress, transfer: SnapshotSender, size: int
     ) -> None:
         chunk = transfer.chunk(size)
         transfer.used_s = self._clock.engine_s()

@@ -50,7 +50,7 @@ class OutgoingSnapshot:
         return zlib.decompress(self.parts[start // CHUNK_BYTES])[start % CHUNK_BYTES :]
 
 
-class Transfer:
+class TransferPosition:
     """The position of a sender in `size` bytes that bring one follower to log index `index`."""
 
     def __init__(self, index: int, size: int) -> None:
@@ -62,7 +62,7 @@ class Transfer:
         self.offset = min(received_bytes, self.size)
 
 
-class SnapshotSender(Transfer):
+class SnapshotSender(TransferPosition):
     def __init__(self, outgoing: OutgoingSnapshot, now_s: float = 0.0) -> None:
         super().__init__(outgoing.snapshot.index, outgoing.size)
         self.outgoing = outgoing
@@ -88,7 +88,7 @@ class SnapshotSender(Transfer):
         )
 
 
-class EntrySender(Transfer):
+class EntrySender(TransferPosition):
     def __init__(self, entry: LogEntry) -> None:
         self._command, index, self._raft_term = entry
         super().__init__(index, len(self._command))

@@ -28,7 +28,7 @@ _REMEDY = "remove this node from the cluster, empty the directory, and add it ag
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class NodeIdentity:
     cluster_id: str
     node: NodeName
     incarnation: bytes
@@ -37,7 +37,7 @@ class Identity:
 
 def open_identity(
     disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, create: bool = False
-) -> Identity:
+) -> NodeIdentity:
     """Locks the directory and returns its identity. With `create`, initializes an empty one.
 
     Raises StorageError if the directory is in use, belongs to another node or cluster, has no
@@ -49,7 +49,7 @@ def open_identity(
         if NAME in names:
             identity = _decode(disk.read(NAME))
         elif create:
-            identity = Identity(cluster_id, node, rng.token(16))
+            identity = NodeIdentity(cluster_id, node, rng.token(16))
             _initialize(disk, identity)
             names = disk.names()
         else:
@@ -76,7 +76,7 @@ def open_identity(
     return identity
 
 
-def _initialize(disk: Disk, identity: Identity) -> None:
+def _initialize(disk: Disk, identity: NodeIdentity) -> None:
     journal = Journal(disk)
     journal.open()
     if len(journal) or journal.getCurrentTerm() or SNAPSHOT in disk.names():
@@ -87,7 +87,7 @@ def _initialize(disk: Disk, identity: Identity) -> None:
     write_identity(disk, identity)
 
 
-def write_identity(disk: Disk, identity: Identity) -> None:
+def write_identity(disk: Disk, identity: NodeIdentity) -> None:
     """Assigns the directory to the node. Call it after all other files are in place."""
     if NEW in disk.names():
         disk.remove(NEW)
@@ -97,18 +97,18 @@ def write_identity(disk: Disk, identity: Identity) -> None:
     disk.sync_names()
 
 
-def _encode(identity: Identity) -> bytes:
+def _encode(identity: NodeIdentity) -> bytes:
     fields = asdict(identity) | {"incarnation": identity.incarnation.hex(), "format": FORMAT}
     return json.dumps(fields | {"digest": _digest(fields)}, indent=2).encode() + b"\n"
 
 
-def _decode(data: bytes) -> Identity:
+def _decode(data: bytes) -> NodeIdentity:
     try:
         fields = json.loads(data)
         digest = fields.pop("digest")
         if digest == _digest(fields) and fields.pop("format") == FORMAT:
             fields["incarnation"] = bytes.fromhex(fields["incarnation"])
-            return Identity(**fields)
+            return NodeIdentity(**fields)
     except (ValueError, TypeError, KeyError, AttributeError):
         pass
     raise StorageError(

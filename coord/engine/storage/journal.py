@@ -38,8 +38,8 @@ from coord.engine.storage.segments import (
     REMEDY,
     Contents,
     Frame,
+    JournalState,
     Segment,
-    State,
     check_torn_tail,
     damaged,
     encode_frame,
@@ -107,7 +107,7 @@ class Journal:
         self._vote: str | None = None
         self._first = NO_INDEX
         self._next = NO_INDEX
-        self._durable = State()
+        self._durable = JournalState()
         """The state as of the last sync: what a new segment begins with."""
         self._pending: list[bytes] = []
         self._segments: list[Segment] = []
@@ -496,8 +496,8 @@ class Journal:
 
     # ---- applying records, both when writing and during replay ----
 
-    def _state(self) -> State:
-        return State(self._term, self._vote, self._first, self._next)
+    def _state(self) -> JournalState:
+        return JournalState(self._term, self._vote, self._first, self._next)
 
     def _apply_entry(self, command: bytes, index: int, term: int) -> None:
         self._entries.append((command, index, term))

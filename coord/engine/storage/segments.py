@@ -63,7 +63,7 @@ Contents = dict[int, bytes]
 """The contents of each segment by number, during replay."""
 
 
-class State(NamedTuple):
+class JournalState(NamedTuple):
     """The journal's state that carries over from one segment to the next."""
 
     term: int = 0
@@ -78,10 +78,10 @@ class Frame(NamedTuple):
     end: int
 
 
-class Start(NamedTuple):
+class SegmentStart(NamedTuple):
     """A segment's first record."""
 
-    state: State
+    state: JournalState
     previous_end: int
     previous_crc: int
     end: int
@@ -132,24 +132,26 @@ def _header_at(data: bytes, number: int, offset: int) -> tuple[int, int, int] | 
     return (length, body_crc, crc) if good else None
 
 
-def start_record(previous_end: int, previous_crc: int, state: State) -> bytes:
+def start_record(previous_end: int, previous_crc: int, state: JournalState) -> bytes:
     start = _START.pack(IS_START, FORMAT, previous_end, previous_crc, state.first, state.next)
     return start + vote_record(state.term, state.vote)
 
 
-def start_of(contents: Contents, segment: Segment) -> Start:
+def start_of(contents: Contents, segment: Segment) -> SegmentStart:
     frame = frame_at(contents, segment, 0)
     if frame is None:
         raise damaged(segment, 0)
     return read_start(segment, frame.body)
 
 
-def read_start(segment: Segment, body: bytes) -> Start:
+def read_start(segment: Segment, body: bytes) -> SegmentStart:
     if body[:3] != struct.pack("<BH", IS_START, FORMAT):
         raise unknown_format(segment)
     _, _, previous_end, previous_crc, first, next_index = _START.unpack_from(body)
     term, vote, end = read_vote(body, _START.size)
-    return Start(State(term, vote, first, next_index), previous_end, previous_crc, end)
+    return SegmentStart(
+        JournalState(term, vote, first, next_index), previous_end, previous_crc, end
+    )
 
 
 def vote_record(term: int, vote: str | None) -> bytes:

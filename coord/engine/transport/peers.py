@@ -23,7 +23,7 @@ from google.protobuf.message import DecodeError
 from coord.core.ids import NodeName
 from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
-from coord.limits.listener import Connection, Listener
+from coord.limits.listener import AcceptedConnection, Listener
 from coord.limits.logs import RateLimitedLog
 from coord.net import sockets
 from coord.net.addresses import join_address, split_address
@@ -229,7 +229,7 @@ class PeerLinks:
             if not link.ready:
                 link.abort()
 
-    def _accept(self, connection: Connection) -> Link:
+    def _accept(self, connection: AcceptedConnection) -> Link:
         """Until its hello is accepted, a connection can be evicted and has a deadline."""
         link = Link(self)
 

@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from coord.errors import InvalidArgument
 from coord.fencing.postgres import transaction
-from coord.fencing.postgres.psycopg_driver import PsycopgDriver
+from coord.fencing.postgres.psycopg_adapter import PsycopgAdapter
 from coord.fencing.postgres.schema import IDLE_MS, INSTALL, STALE
 from coord.fencing.terms import SQL_TERM_MAX, require_term
 
@@ -46,7 +46,7 @@ class PostgresGuard:
     def install(self, connection: object) -> None:
         """Creates or updates the table and the function. In a transaction that has already written,
         such as a migration, the caller commits."""
-        transaction.run_blocking(transaction.install(_blocking_driver(connection)))
+        transaction.run_blocking(transaction.install(_blocking_adapter(connection)))
 
     @contextmanager
     def writing(self, connection: AnyConnection, term: int | None) -> Iterator[AnyConnection]:
@@ -58,7 +58,7 @@ class PostgresGuard:
         `begin()` block, this block is a savepoint, and the caller's block commits.
         """
         term = require_term(self.resource, term, SQL_TERM_MAX)
-        block = transaction.writing(_blocking_driver(connection), self.resource, term)
+        block = transaction.writing(_blocking_adapter(connection), self.resource, term)
         with transaction.enter_blocking(block):
             yield connection
 
@@ -86,7 +86,7 @@ class AsyncPostgresGuard:
         if hasattr(target, "run_sync"):
             await target.run_sync(PostgresGuard(self.resource).install)
         else:
-            await transaction.install(PsycopgDriver(target))
+            await transaction.install(PsycopgAdapter(target))
 
     @asynccontextmanager
     async def writing(
@@ -100,7 +100,7 @@ class AsyncPostgresGuard:
             async with _through_run_sync(target, block):
                 yield connection
         else:
-            async with transaction.writing(PsycopgDriver(target), self.resource, term):
+            async with transaction.writing(PsycopgAdapter(target), self.resource, term):
                 yield connection
 
     async def advance(self, connection: object, term: int | None) -> None:
@@ -123,19 +123,19 @@ async def _through_run_sync(target: Any, block: AbstractContextManager[Any]) -> 
         await target.run_sync(lambda _: block.__exit__(None, None, None))
 
 
-def _blocking_driver(connection: object) -> transaction.Driver:
+def _blocking_adapter(connection: object) -> transaction.Adapter:
     target = _unscoped(connection)
     if _is_async(target):
         raise InvalidArgument("this connection is asynchronous: use AsyncPostgresGuard")
     if _is_instance(target, "sqlalchemy", "Connection") or _is_instance(
         target, "sqlalchemy.orm", "Session"
     ):
-        from coord.fencing.postgres.sqlalchemy_driver import SqlAlchemyDriver
+        from coord.fencing.postgres.sqlalchemy_adapter import SqlAlchemyAdapter
 
-        return SqlAlchemyDriver(target)
+        return SqlAlchemyAdapter(target)
     if not (hasattr(target, "execute") and hasattr(target, "transaction")):
         raise _unsupported(target)
-    return PsycopgDriver(target)
+    return PsycopgAdapter(target)
 
 
 def _require_async(connection: object) -> Any:

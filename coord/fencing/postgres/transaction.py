@@ -1,6 +1,6 @@
 """The steps of a guarded transaction, for every database library.
 
-They are written once, as coroutines. The `Driver` of a blocking library never suspends, so
+They are written once, as coroutines. The `Adapter` of a blocking library never suspends, so
 `run_blocking` and `enter_blocking` run them without an event loop.
 """
 
@@ -35,7 +35,7 @@ class ServerError:
     detail: str
 
 
-class Driver(Protocol):
+class Adapter(Protocol):
     """One connection or session of a database library."""
 
     def in_transaction(self) -> bool: ...
@@ -66,26 +66,26 @@ class Driver(Protocol):
     def describe(self, error: Exception) -> ServerError: ...
 
 
-async def install(driver: Driver) -> None:
-    adopt = driver.in_implicit_transaction() and not await driver.has_written()
-    async with _finishing(driver) if adopt else driver.transaction():
+async def install(adapter: Adapter) -> None:
+    adopt = adapter.in_implicit_transaction() and not await adapter.has_written()
+    async with _finishing(adapter) if adopt else adapter.transaction():
         for statement in STATEMENTS:
-            await driver.execute(statement)
+            await adapter.execute(statement)
 
 
 @asynccontextmanager
-async def writing(driver: Driver, resource: str, term: int) -> AsyncIterator[None]:
+async def writing(adapter: Adapter, resource: str, term: int) -> AsyncIterator[None]:
     """See `PostgresGuard.writing`."""
     async with AsyncExitStack() as stack:
-        if driver.in_implicit_transaction():
-            if await driver.has_written():
+        if adapter.in_implicit_transaction():
+            if await adapter.has_written():
                 raise InvalidArgument(
                     f"{resource}: the connection has uncommitted writes or row locks; "
                     "move them into writing(), or commit or roll back first"
                 )
-            await stack.enter_async_context(_finishing(driver))
-        await stack.enter_async_context(await _begin(driver, resource, term))
-        await stack.enter_async_context(_forbidding_commit(driver))
+            await stack.enter_async_context(_finishing(adapter))
+        await stack.enter_async_context(await _begin(adapter, resource, term))
+        await stack.enter_async_context(_forbidding_commit(adapter))
         yield
 
 
@@ -102,49 +102,49 @@ def ended_early_error() -> OutcomeUnknown:
     )
 
 
-async def _begin(driver: Driver, resource: str, term: int) -> AsyncExitStack:
+async def _begin(adapter: Adapter, resource: str, term: int) -> AsyncExitStack:
     """Returns an open transaction in which the term has been checked."""
     while True:
         try:
             async with AsyncExitStack() as stack:
-                await stack.enter_async_context(driver.transaction())
-                await driver.check_term(resource, term)
+                await stack.enter_async_context(adapter.transaction())
+                await adapter.check_term(resource, term)
                 return stack.pop_all()
         except Exception as error:
-            reply = driver.describe(error)
+            reply = adapter.describe(error)
             if reply.state == STALE:
                 raise stale_term_error(resource, term, int(reply.detail)) from None
             # If the term rose after the snapshot was taken, a new transaction sees it.
-            if reply.state != SERIALIZATION_FAILURE or driver.in_transaction():
+            if reply.state != SERIALIZATION_FAILURE or adapter.in_transaction():
                 raise
 
 
 @asynccontextmanager
-async def _finishing(driver: Driver) -> AsyncIterator[None]:
+async def _finishing(adapter: Adapter) -> AsyncIterator[None]:
     try:
         yield
-        await driver.commit()
+        await adapter.commit()
     except BaseException:
-        await driver.rollback()
+        await adapter.rollback()
         raise
 
 
 @asynccontextmanager
-async def _forbidding_commit(driver: Driver) -> AsyncIterator[None]:
+async def _forbidding_commit(adapter: Adapter) -> AsyncIterator[None]:
     """Makes a COMMIT statement in the block fail: what followed it would run without the lock.
 
     COMMIT evaluates open WITH HOLD cursors, and this one's query raises an error. Closing it also
     fails if the transaction was aborted, where COMMIT would roll back without an error.
     """
-    cursor = f"coord_guard_{driver.depth()}"
+    cursor = f"coord_guard_{adapter.depth()}"
     query = f"SELECT current_setting('{EARLY_COMMIT}')"
-    await driver.execute(f"DECLARE {cursor} CURSOR WITH HOLD FOR {query}")
+    await adapter.execute(f"DECLARE {cursor} CURSOR WITH HOLD FOR {query}")
     try:
         yield
-        await driver.flush()
-        await driver.execute(f"CLOSE {cursor}")
+        await adapter.flush()
+        await adapter.execute(f"CLOSE {cursor}")
     except Exception as error:
-        reply = driver.describe(error)
+        reply = adapter.describe(error)
         if reply.state and EARLY_COMMIT in reply.message:
             raise early_commit_error() from error
         if reply.state == INVALID_CURSOR_NAME and cursor in reply.message:

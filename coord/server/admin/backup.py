@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2
 from coord.errors import Unavailable
 from coord.node.port import Coordinator
 from coord.node.replay import replay
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.states import encode_state
 
@@ -28,7 +28,7 @@ class Backups:
         self._lock = asyncio.Lock()
 
     async def Backup(
-        self, request: admin_pb2.BackupRequest, call: Call
+        self, request: admin_pb2.BackupRequest, call: AdminCall
     ) -> admin_pb2.BackupResponse:
         if not request.stale:
             await self._coordinator.read_barrier(timeout_ms=min(call.timeout_ms, BARRIER_MS))

@@ -20,7 +20,7 @@ from coord.errors import Conflict, InvalidArgument
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
 from coord.wire.api import check_name, duration_to_proto
@@ -35,7 +35,7 @@ REPORTS_TIMEOUT_MS: Final = 2_000
 POLL_S: Final = 0.05
 
 
-class Configuration:
+class ConfigurationHandlers:
     def __init__(
         self,
         coordinator: Coordinator,
@@ -50,7 +50,7 @@ class Configuration:
         self._slots_max = slots_max
 
     async def GetConfig(
-        self, request: admin_pb2.GetConfigRequest, call: Call
+        self, request: admin_pb2.GetConfigRequest, call: AdminCall
     ) -> admin_pb2.GetConfigResponse:
         await self._coordinator.read_barrier()
         cluster = cluster_config(self._coordinator, with_leases=True)
@@ -69,7 +69,7 @@ class Configuration:
         )
 
     async def ApplyConfig(
-        self, request: admin_pb2.ApplyConfigRequest, call: Call
+        self, request: admin_pb2.ApplyConfigRequest, call: AdminCall
     ) -> admin_pb2.ApplyConfigResponse:
         command = Configure(
             settings=settings_from_proto(request.settings),
@@ -109,7 +109,7 @@ class Configuration:
                 f"request fewer, or shrink or delete another group"
             )
 
-    async def _wait_for_reports(self, index: int, call: Call) -> None:
+    async def _wait_for_reports(self, index: int, call: AdminCall) -> None:
         """Waits briefly until the nodes have compared their files again, so that a status request
         after this call has no outdated warning."""
         with suppress(TimeoutError):

@@ -35,7 +35,7 @@ from coord.net.addresses import WILDCARD_REMEDY, is_wildcard, split_host_port, v
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
 from coord.wire.api import check_name, check_text
@@ -56,7 +56,7 @@ MEMBERSHIP_LEVEL: Final = 2
 _ADDRESS_FIELDS: Final = ("peer", "api", "http")
 
 
-class Membership:
+class MembershipHandlers:
     def __init__(
         self, coordinator: Coordinator, headers: Headers, submitter: CommandSubmitter
     ) -> None:
@@ -67,7 +67,7 @@ class Membership:
     # ---- rpcs ----
 
     async def AddNode(
-        self, request: admin_pb2.AddNodeRequest, call: Call
+        self, request: admin_pb2.AddNodeRequest, call: AdminCall
     ) -> admin_pb2.AddNodeResponse:
         check_name("node", request.name)
         name = NodeName(request.name)
@@ -88,7 +88,7 @@ class Membership:
         return admin_pb2.AddNodeResponse(header=self._headers.now(), epoch=self._epoch)
 
     async def RemoveNode(
-        self, request: admin_pb2.RemoveNodeRequest, call: Call
+        self, request: admin_pb2.RemoveNodeRequest, call: AdminCall
     ) -> admin_pb2.RemoveNodeResponse | bytes:
         name = NodeName(request.name)
 
@@ -112,7 +112,7 @@ class Membership:
         name: NodeName,
         updated: Callable[[Roster], Roster],
         request: Any,
-        call: Call,
+        call: AdminCall,
     ) -> None:
         """Submits a membership change, retrying while the previous one is still in progress."""
         common = self._submitter.common_fields(action, request, call)
@@ -160,7 +160,7 @@ class Membership:
             if 0 <= silent_ms.get(NodeName(report.node), -1) <= SILENT_MS
         }
 
-    async def _remove_self(self, request: admin_pb2.RemoveNodeRequest, call: Call) -> bytes:
+    async def _remove_self(self, request: admin_pb2.RemoveNodeRequest, call: AdminCall) -> bytes:
         """Transfers leadership, then asks the new leader to remove this node."""
         coordinator = self._coordinator
         if len(coordinator.roster.voters) < 2:
@@ -201,7 +201,7 @@ class Membership:
         roster = self._coordinator.roster
         request = admin_pb2.AddNodeRequest(request_id=f"{node.name}/{roster.epoch}")
         command = SetNodes(
-            **self._submitter.common_fields("promote", request, Call()),
+            **self._submitter.common_fields("promote", request, AdminCall()),
             roster=roster.with_voter(node.name, report.incarnation),
             action="node votes",
             target=node.name,

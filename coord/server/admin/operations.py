@@ -29,7 +29,7 @@ from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.admin.switchover import run_failover, run_switchover
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
     check_name,
@@ -70,14 +70,14 @@ class Operations:
     # ---- groups ----
 
     async def CreateGroup(
-        self, request: admin_pb2.CreateGroupRequest, call: Call
+        self, request: admin_pb2.CreateGroupRequest, call: AdminCall
     ) -> admin_pb2.CreateGroupResponse:
         check_name("group", request.name)
         group = await self._put_group(request, 0, "create", call)
         return admin_pb2.CreateGroupResponse(header=self._headers.now(), group=group)
 
     async def UpdateGroup(
-        self, request: admin_pb2.UpdateGroupRequest, call: Call
+        self, request: admin_pb2.UpdateGroupRequest, call: AdminCall
     ) -> admin_pb2.UpdateGroupResponse:
         if not request.generation:
             raise InvalidArgument(
@@ -89,7 +89,7 @@ class Operations:
         return admin_pb2.UpdateGroupResponse(header=self._headers.now(), group=group)
 
     async def _put_group(
-        self, request: Any, generation: int, action: str, call: Call
+        self, request: Any, generation: int, action: str, call: AdminCall
     ) -> types_pb2.Group:
         command = PutGroup(
             name=GroupName(request.name),
@@ -121,7 +121,7 @@ class Operations:
         return added
 
     async def DeleteGroup(
-        self, request: admin_pb2.DeleteGroupRequest, call: Call
+        self, request: admin_pb2.DeleteGroupRequest, call: AdminCall
     ) -> admin_pb2.DeleteGroupResponse:
         command = DeleteGroup(
             name=GroupName(request.name), **self._submitter.common_fields("delete", request, call)
@@ -130,7 +130,7 @@ class Operations:
         return admin_pb2.DeleteGroupResponse(header=self._headers.now())
 
     async def EndWait(
-        self, request: admin_pb2.EndWaitRequest, call: Call
+        self, request: admin_pb2.EndWaitRequest, call: AdminCall
     ) -> admin_pb2.EndWaitResponse:
         check_text("reason", request.reason)
         if bool(request.group) == request.restore:
@@ -140,7 +140,9 @@ class Operations:
         await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.EndWaitResponse(header=self._headers.now())
 
-    async def Pause(self, request: admin_pb2.PauseRequest, call: Call) -> admin_pb2.PauseResponse:
+    async def Pause(
+        self, request: admin_pb2.PauseRequest, call: AdminCall
+    ) -> admin_pb2.PauseResponse:
         check_text("reason", request.reason)
         common = self._submitter.common_fields("pause", request, call)
         until_ms = 0
@@ -157,7 +159,7 @@ class Operations:
         return admin_pb2.PauseResponse(header=self._headers.now())
 
     async def Resume(
-        self, request: admin_pb2.ResumeRequest, call: Call
+        self, request: admin_pb2.ResumeRequest, call: AdminCall
     ) -> admin_pb2.ResumeResponse:
         command = SetPause(
             group=GroupName(request.group),
@@ -169,7 +171,9 @@ class Operations:
 
     # ---- members ----
 
-    async def Drain(self, request: admin_pb2.DrainRequest, call: Call) -> admin_pb2.DrainResponse:
+    async def Drain(
+        self, request: admin_pb2.DrainRequest, call: AdminCall
+    ) -> admin_pb2.DrainResponse:
         check_text("reason", request.reason)
         command = self._drain_command(request, call, drained=True, reason=request.reason)
         leaving = self._predict_departures(request)
@@ -183,14 +187,14 @@ class Operations:
         return admin_pb2.DrainResponse(header=self._headers.now(), moving=moving, leaving=leaving)
 
     async def Undrain(
-        self, request: admin_pb2.UndrainRequest, call: Call
+        self, request: admin_pb2.UndrainRequest, call: AdminCall
     ) -> admin_pb2.UndrainResponse:
         command = self._drain_command(request, call, drained=False)
         await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.UndrainResponse(header=self._headers.now())
 
     def _drain_command(
-        self, request: Any, call: Call, *, drained: bool, reason: str = ""
+        self, request: Any, call: AdminCall, *, drained: bool, reason: str = ""
     ) -> SetDrain:
         """The request must name exactly one of: a group and a member, a zone, a region. Raises
         InvalidArgument, NotFound, Conflict."""
@@ -258,7 +262,7 @@ class Operations:
         return leaving
 
     async def RemoveMember(
-        self, request: admin_pb2.RemoveMemberRequest, call: Call
+        self, request: admin_pb2.RemoveMemberRequest, call: AdminCall
     ) -> admin_pb2.RemoveMemberResponse:
         command = RemoveMember(
             group=GroupName(request.group),
@@ -271,7 +275,7 @@ class Operations:
     # ---- primaries ----
 
     async def Switchover(
-        self, request: admin_pb2.SwitchoverRequest, call: Call
+        self, request: admin_pb2.SwitchoverRequest, call: AdminCall
     ) -> admin_pb2.SwitchoverResponse:
         check_text("reason", request.reason)
         common = self._submitter.common_fields("switchover", request, call)
@@ -293,7 +297,7 @@ class Operations:
         return response
 
     async def Failover(
-        self, request: admin_pb2.FailoverRequest, call: Call
+        self, request: admin_pb2.FailoverRequest, call: AdminCall
     ) -> admin_pb2.FailoverResponse:
         check_text("reason", request.reason)
         if not request.to:
@@ -342,7 +346,7 @@ class Operations:
         return next((entry for entry in reversed(history) if entry.index == index), None)
 
     async def RunDrill(
-        self, request: admin_pb2.RunDrillRequest, call: Call
+        self, request: admin_pb2.RunDrillRequest, call: AdminCall
     ) -> admin_pb2.RunDrillResponse:
         request_id = self._submitter.common_fields("drill", request, call)["request_id"]
         group = find_group(self._coordinator.state, request.group)
@@ -359,7 +363,7 @@ class Operations:
     # ---- nodes ----
 
     async def TransferLeadership(
-        self, request: admin_pb2.TransferLeadershipRequest, call: Call
+        self, request: admin_pb2.TransferLeadershipRequest, call: AdminCall
     ) -> admin_pb2.TransferLeadershipResponse:
         nodes = self._coordinator.nodes_silent_ms()
         if request.to and request.to not in nodes:
@@ -371,7 +375,7 @@ class Operations:
             target=request.to or "any node",
             outcome="asked",
             # Not one of the call's commands: an audit entry alone changes nothing.
-            **self._submitter.common_fields("transfer", request, Call(actor=call.actor)),
+            **self._submitter.common_fields("transfer", request, AdminCall(actor=call.actor)),
         )
         repeated = command.request_id in self._coordinator.state.requests
         await self._submitter.submit(command, call, dry_run=request.dry_run)

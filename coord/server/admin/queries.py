@@ -27,7 +27,7 @@ from coord.server.admin.node_status import find_divergences, nodes_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.server.monitoring.timing import TimingMonitor
 from coord.server.rpc.cache import GroupCache
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
     audit_to_proto,
@@ -70,7 +70,7 @@ class Queries:
     # ---- groups ----
 
     async def GetStatus(
-        self, request: admin_pb2.GetStatusRequest, call: Call
+        self, request: admin_pb2.GetStatusRequest, call: AdminCall
     ) -> admin_pb2.GetStatusResponse:
         coordinator = self._coordinator
         if request.compare_state:
@@ -104,20 +104,20 @@ class Queries:
         return response
 
     async def GetGroup(
-        self, request: admin_pb2.GetGroupRequest, call: Call
+        self, request: admin_pb2.GetGroupRequest, call: AdminCall
     ) -> admin_pb2.GetGroupResponse:
         group = find_group(self._coordinator.state, request.name)
         message = self.group_to_proto(group, call.staleness)
         return admin_pb2.GetGroupResponse(header=self._headers.now(), group=message)
 
     async def ListGroups(
-        self, request: admin_pb2.ListGroupsRequest, call: Call
+        self, request: admin_pb2.ListGroupsRequest, call: AdminCall
     ) -> admin_pb2.ListGroupsResponse:
         groups = await self._all_groups(call.staleness)
         return admin_pb2.ListGroupsResponse(header=self._headers.now(), groups=groups)
 
     async def ListMembers(
-        self, request: discovery_pb2.ListMembersRequest, call: Call
+        self, request: discovery_pb2.ListMembersRequest, call: AdminCall
     ) -> discovery_pb2.ListMembersResponse:
         state = self._coordinator.state
         members = members_to_proto(state, find_group(state, request.group), self._coordinator.facts)
@@ -175,7 +175,7 @@ class Queries:
         return self._violations
 
     async def Explain(
-        self, request: admin_pb2.ExplainRequest, call: Call
+        self, request: admin_pb2.ExplainRequest, call: AdminCall
     ) -> admin_pb2.ExplainResponse:
         if call.staleness is not None:
             raise Unavailable(call.staleness.message)
@@ -199,7 +199,7 @@ class Queries:
     # ---- history ----
 
     async def ListTransitions(
-        self, request: admin_pb2.ListTransitionsRequest, call: Call
+        self, request: admin_pb2.ListTransitionsRequest, call: AdminCall
     ) -> admin_pb2.ListTransitionsResponse:
         state = self._coordinator.state
         if request.group:
@@ -217,7 +217,7 @@ class Queries:
         )
 
     async def ListAudit(
-        self, request: admin_pb2.ListAuditRequest, call: Call
+        self, request: admin_pb2.ListAuditRequest, call: AdminCall
     ) -> admin_pb2.ListAuditResponse:
         entries = islice(reversed(self._coordinator.state.audit), request.limit or DEFAULT_LIMIT)
         return admin_pb2.ListAuditResponse(
@@ -225,7 +225,7 @@ class Queries:
         )
 
     async def ListDrills(
-        self, request: admin_pb2.ListDrillsRequest, call: Call
+        self, request: admin_pb2.ListDrillsRequest, call: AdminCall
     ) -> admin_pb2.ListDrillsResponse:
         state = self._coordinator.state
         if request.group:

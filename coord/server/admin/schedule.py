@@ -16,7 +16,7 @@ from coord.server.admin.drills import check_kind
 from coord.server.admin.queries import find_group
 from coord.server.admin.scheduler import Scheduler
 from coord.server.admin.submit import CommandSubmitter
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import duration_from_proto
 from coord.wire.schedule import (
@@ -41,7 +41,7 @@ class Schedules:
         self._scheduler = scheduler
 
     async def Schedule(
-        self, request: admin_pb2.ScheduleRequest, call: Call
+        self, request: admin_pb2.ScheduleRequest, call: AdminCall
     ) -> admin_pb2.ScheduleResponse:
         common = self._submitter.common_fields("schedule", request, call)
         find_group(self._coordinator.state, request.appointment.group)
@@ -63,7 +63,7 @@ class Schedules:
         )
 
     async def ListAppointments(
-        self, request: admin_pb2.ListAppointmentsRequest, call: Call
+        self, request: admin_pb2.ListAppointmentsRequest, call: AdminCall
     ) -> admin_pb2.ListAppointmentsResponse:
         state = self._coordinator.state
         if request.group:
@@ -79,7 +79,7 @@ class Schedules:
         )
 
     async def CancelAppointment(
-        self, request: admin_pb2.CancelAppointmentRequest, call: Call
+        self, request: admin_pb2.CancelAppointmentRequest, call: AdminCall
     ) -> admin_pb2.CancelAppointmentResponse:
         common = self._submitter.common_fields("cancel", request, call)
         appointments = self._coordinator.state.appointments

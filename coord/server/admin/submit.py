@@ -13,7 +13,7 @@ from coord.core.state import FAILSAFE_LEVEL, STOP_PROOF_LEVEL, State
 from coord.errors import Conflict, error_from_name
 from coord.node.port import Coordinator
 from coord.ports import RandomSource
-from coord.server.rpc.dispatch import Call
+from coord.server.rpc.dispatch import AdminCall
 from coord.wire.api import check_text
 
 
@@ -28,7 +28,9 @@ class CommandSubmitter:
         self._coordinator = coordinator
         self._rng = rng
 
-    def common_fields(self, action: str, request: MutatingRequest, call: Call) -> dict[str, Any]:
+    def common_fields(
+        self, action: str, request: MutatingRequest, call: AdminCall
+    ) -> dict[str, Any]:
         """The fields that all commands share. Generates a request id if the caller sent none."""
         check_text("request_id", request.request_id)
         request_id = f"{action}/{request.request_id or self._rng.token(12).hex()}"
@@ -39,7 +41,7 @@ class CommandSubmitter:
             "at_ms": self._coordinator.cluster_clock.now_ms(),
         }
 
-    async def submit(self, command: Command, call: Call, *, dry_run: bool) -> State:
+    async def submit(self, command: Command, call: AdminCall, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
         if _uses_failsafe(command):
             await self._require_level(FAILSAFE_LEVEL, "failsafe mode")

@@ -25,8 +25,8 @@ from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
+from coord.node.apply_monitor import fallen_behind
 from coord.node.port import Coordinator
-from coord.node.progress import fallen_behind
 from coord.ports import Clock, RandomSource
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
@@ -212,7 +212,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         raw = await context.read()
         if not isinstance(raw, bytes):
             return False
-        if self._coordinator.progress.behind:  # The stream was idle when the others were ended.
+        # The stream was idle when the others were ended.
+        if self._coordinator.apply_monitor.behind:
             raise fallen_behind(self._coordinator.name)
         admission = self._admission
         if len(raw) <= LARGE_BYTES or len(raw) <= BYTES_PER_SESSION * self._registry.count_live(

@@ -4,8 +4,8 @@ import asyncio
 import logging
 
 from coord.errors import Unavailable
+from coord.node.apply_monitor import CHECK_MS, fallen_behind
 from coord.node.port import Coordinator
-from coord.node.progress import CHECK_MS, fallen_behind
 from coord.server.member.service import MemberService
 from coord.server.rpc.interceptor import Interceptor
 
@@ -21,18 +21,18 @@ async def report_stalls(
     stop reconnecting while no majority exists. Idle streams stay open: ending them would cost
     every member CPU time just when it has to find another node.
     """
-    progress = coordinator.progress
+    monitor = coordinator.apply_monitor
     was_behind = was_isolated = False
     while True:
         await asyncio.sleep(CHECK_MS / 1000)
         coordinator.check_progress()
-        if progress.behind and not was_behind:
+        if monitor.behind and not was_behind:
             log.warning("this node does not keep up with the others, and sends its clients to them")
             interceptor.end_calls(fallen_behind(coordinator.name), members.idle_streams())
-        elif progress.isolated and not was_isolated:
+        elif monitor.isolated and not was_isolated:
             why = f"node {coordinator.name} hears from no majority: try another node"
             interceptor.end_sessions(Unavailable(why), members.idle_streams())
-        elif progress.idle and coordinator.status().sync_running_ms < CHECK_MS:
+        elif monitor.idle and coordinator.status().sync_running_ms < CHECK_MS:
             # Members should not be patient with a node that waits for its own disk.
             members.report_waiting()
-        was_behind, was_isolated = progress.behind, progress.isolated
+        was_behind, was_isolated = monitor.behind, monitor.isolated

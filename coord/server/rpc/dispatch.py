@@ -67,7 +67,7 @@ until then a stale response is better than none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class AdminCall:
     """The caller and the deadline of one admin call."""
 
     actor: str = ""
@@ -82,8 +82,8 @@ class Call:
     """The ids of this call's commands, added by `CommandSubmitter.common_fields`."""
 
 
-Handler = Callable[[Any, Call], Awaitable[Message]]
-Compute = Callable[[str, Message, Call], Awaitable[bytes]]
+Handler = Callable[[Any, AdminCall], Awaitable[Message]]
+Compute = Callable[[str, Message, AdminCall], Awaitable[bytes]]
 
 
 class Dispatcher:
@@ -113,7 +113,7 @@ class Dispatcher:
         """The gRPC handler of a method of AdminService."""
 
         async def serve(request: Message, context: Context) -> bytes:
-            call = Call(
+            call = AdminCall(
                 actor=audit_actor(context),
                 timeout_ms=handler_timeout_ms(context, TIMEOUT_MS),
                 arrived_s=ARRIVED_S.get(),
@@ -122,7 +122,7 @@ class Dispatcher:
 
         return serve
 
-    async def dispatch(self, method: str, request: Message, call: Call) -> bytes:
+    async def dispatch(self, method: str, request: Message, call: AdminCall) -> bytes:
         """The serialized response. Raises CoordError."""
         if method not in LEADER_METHODS or self._coordinator.leading:
             return await self._run_locally(method, request, call)
@@ -147,16 +147,16 @@ class Dispatcher:
         )
         return await self._run_locally(method, request, replace(call, warning=warning))
 
-    async def _forward_to_leader(self, method: str, request: Message, call: Call) -> bytes:
+    async def _forward_to_leader(self, method: str, request: Message, call: AdminCall) -> bytes:
         raw = request.SerializeToString()
         return await self._coordinator.call_leader(method, raw, actor=call.actor)
 
-    async def _run_locally(self, method: str, request: Message, call: Call) -> bytes:
+    async def _run_locally(self, method: str, request: Message, call: AdminCall) -> bytes:
         handle = self._handle_read if method in READ_METHODS else self._handle
         return await self._run_or_share(handle, method, request, call)
 
     async def _run_or_share(
-        self, compute: Compute, method: str, request: Message, call: Call
+        self, compute: Compute, method: str, request: Message, call: AdminCall
     ) -> bytes:
         """Computes the response, or shares it with equal reads."""
         if method not in READ_METHODS:
@@ -165,7 +165,7 @@ class Dispatcher:
         arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
         return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
 
-    async def _handle_read(self, method: str, request: Message, call: Call) -> bytes:
+    async def _handle_read(self, method: str, request: Message, call: AdminCall) -> bytes:
         staleness = measure_freshness(self._coordinator).to_proto()
         if staleness is None and call.warning:
             staleness = types_pb2.Staleness(cause="no_leader", message=call.warning)
@@ -183,7 +183,7 @@ class Dispatcher:
         reply: bytes = response.SerializeToString()
         return reply
 
-    async def _handle(self, method: str, request: Message, call: Call) -> bytes:
+    async def _handle(self, method: str, request: Message, call: AdminCall) -> bytes:
         """Runs the handler here. Its checks can fail although the command was applied, in this
         call or in an earlier one with the same request id."""
         try:
@@ -207,7 +207,7 @@ class Dispatcher:
         if method not in self._request_types:
             raise malformed_error()
         admission = self._admission
-        call = Call(actor=actor, arrived_s=admission.clock.engine_s())
+        call = AdminCall(actor=actor, arrived_s=admission.clock.engine_s())
 
         async def work() -> bytes:
             request = parse(self._request_types[method], raw)

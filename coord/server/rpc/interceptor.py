@@ -25,8 +25,8 @@ from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, TooMuch, U
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
+from coord.node.apply_monitor import fallen_behind
 from coord.node.port import Coordinator
-from coord.node.progress import fallen_behind
 from coord.ports import RandomSource
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (
@@ -169,7 +169,7 @@ class Interceptor:
             task.cancel()
 
     def _check_progress(self) -> None:
-        if self._coordinator.progress.behind:
+        if self._coordinator.apply_monitor.behind:
             raise fallen_behind(self._coordinator.name)
 
     def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:

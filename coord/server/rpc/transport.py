@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 import grpc
 import grpc.aio
 
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from coord.errors import ConfigError
 from coord.grpc_events import prompt_events
 from coord.net.addresses import join_address, split_address
@@ -103,7 +103,7 @@ def create_server(
 
 
 def server_credentials(
-    current: Callable[[], Identity], *, require_client_cert: bool
+    current: Callable[[], TlsIdentity], *, require_client_cert: bool
 ) -> grpc.ServerCredentials:
     """Credentials that follow `current`, which gRPC's threads call for each new connection."""
     loaded = current()
@@ -123,7 +123,7 @@ def server_credentials(
     )
 
 
-def _configuration(identity: Identity) -> grpc.ServerCertificateConfiguration:
+def _configuration(identity: TlsIdentity) -> grpc.ServerCertificateConfiguration:
     return grpc.ssl_server_certificate_configuration([(identity.key, identity.cert)], identity.ca)
 
 

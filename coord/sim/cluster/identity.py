@@ -6,7 +6,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
-from coord.engine.storage.identity import Identity, open_identity
+from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.errors import StorageError
 from coord.ports import Disk, RandomSource
 from coord.store.v1 import peer_pb2
@@ -29,7 +29,7 @@ class SimIdentity:
     """The identity of one node incarnation. Replacing the node creates a new one."""
 
     join_guard: JoinGuard
-    stored: Identity
+    stored: NodeIdentity
 
     def __init__(
         self,

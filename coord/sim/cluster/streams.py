@@ -17,7 +17,7 @@ from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, Strea
 from coord.client.transport.survey import TIMEOUT_S
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
-from coord.node.progress import CHECK_MS, ISOLATED_CHECKS, LATE_CHECKS
+from coord.node.apply_monitor import CHECK_MS, ISOLATED_CHECKS, LATE_CHECKS
 from coord.sim.cluster.links import LinksOwner, SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler

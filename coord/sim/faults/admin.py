@@ -22,7 +22,7 @@ from coord.core.planning.requests import failover, switchover
 from coord.core.schedule import Appointment
 from coord.core.state import Outcome
 from coord.errors import CoordError, OutcomeUnknown, Rejected
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 from coord.sim.cluster.member import ZONES
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MS
@@ -72,7 +72,7 @@ def _pick_group(sim: FaultContext) -> GroupName:
 
 def operator_moves_a_slot(sim: FaultContext) -> str:
     leader = sim.leader()
-    if leader is None or leader.replica.leader.phase is not Phase.ACTIVE:
+    if leader is None or leader.replica.leader.phase is not LeaderPhase.ACTIVE:
         return ""
     view = leader.replica.leader.view(leader.replica.state)
     name, request_id = _pick_group(sim), sim.request_id("move")

@@ -12,7 +12,7 @@ from coord.engine.port import Leadership
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
-from coord.node.leader import Leader, Phase
+from coord.node.leader import Leader, LeaderPhase
 from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
@@ -77,8 +77,11 @@ def decide_before_catching_up(patches: Patches) -> None:
         original: Callable[..., Any], self: Leader, leadership: Leadership, state: Any, now_ms: int
     ) -> Any:
         result = original(self, leadership, state, now_ms)
-        if self.phase not in (Phase.FOLLOWING, Phase.ACTIVE) and state.settings.cluster_id:
-            self.phase = Phase.ACTIVE
+        if (
+            self.phase not in (LeaderPhase.FOLLOWING, LeaderPhase.ACTIVE)
+            and state.settings.cluster_id
+        ):
+            self.phase = LeaderPhase.ACTIVE
             self.planner.start(self.view(state))
         return result
 

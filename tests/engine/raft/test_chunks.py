@@ -6,7 +6,7 @@ import pytest
 
 from coord.engine.raft import progress as limits
 from coord.engine.raft import snapshot_transfer
-from coord.engine.raft.progress import Progress
+from coord.engine.raft.progress import FollowerProgress
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotReceiver, SnapshotSender
 from coord.engine.storage.snapshot import Snapshot
 
@@ -47,7 +47,7 @@ def test_the_follower_decides_where_the_next_chunk_starts():
 
 @pytest.mark.parametrize("sizes", [(4, 6), (0, 0, 0)])
 def test_a_follower_is_full_at_either_limit_until_it_replies_or_the_link_breaks(sizes):
-    progress = Progress(0)
+    progress = FollowerProgress(0)
     for _ in range(2):
         for size in sizes:
             assert not progress.full
@@ -58,7 +58,7 @@ def test_a_follower_is_full_at_either_limit_until_it_replies_or_the_link_breaks(
 
 
 def test_the_oldest_messages_are_forgotten_with_their_bytes():
-    progress = Progress(0)
+    progress = FollowerProgress(0)
     assert [progress.record_send(1, size) for size in (9, 0, 0, 0, 0, 0, 9)] == [*range(1, 8)]
     progress.record_reply(1, 50)
     assert progress.last_contact_s == 0
@@ -73,7 +73,7 @@ def test_the_oldest_messages_are_forgotten_with_their_bytes():
 
 
 def test_contact_counts_from_the_sending_of_the_answered_message():
-    progress = Progress(15)
+    progress = FollowerProgress(15)
     for at_s in (10, 20, 30, 40):
         progress.record_send(at_s)
     for sequence, contact_s in ((1, 15), (3, 30), (2, 30), (9, 30)):
@@ -82,7 +82,7 @@ def test_contact_counts_from_the_sending_of_the_answered_message():
 
 
 def test_only_the_first_rejection_of_a_round_rewinds():
-    progress = Progress(0)
+    progress = FollowerProgress(0)
     first, second = progress.record_send(1), progress.record_send(1)
     assert (progress.may_rewind(first), progress.may_rewind(second)) == (True, False)
     assert progress.may_rewind(progress.record_send(1))

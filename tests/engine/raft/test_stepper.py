@@ -6,7 +6,7 @@ from coord.core.commands import Renew
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import StateSnapshot
 from coord.engine.raft import stepper
-from coord.engine.raft.progress import IN_FLIGHT_BYTES, Progress
+from coord.engine.raft.progress import IN_FLIGHT_BYTES, FollowerProgress
 from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
@@ -234,7 +234,7 @@ def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
 # ---- a slow follower ----
 
 
-@fails_without(in_flight_limit=[(Progress, "full", False)])
+@fails_without(in_flight_limit=[(FollowerProgress, "full", False)])
 def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
     node = SingleEngine()
     raft_term = node.become_leader()

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from coord.core.ids import NodeName
-from coord.engine.storage.identity import Identity, open_identity
+from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
@@ -16,7 +16,7 @@ N1 = NodeName("n1")
 
 def start(
     disk: MemoryDisk, *, node: str = "n1", cluster: str = "c1", first: bool = False
-) -> Identity:
+) -> NodeIdentity:
     return open_identity(
         disk, SeededRandom(0), cluster_id=cluster, node=NodeName(node), create=first
     )

@@ -10,7 +10,7 @@ from coord.engine.storage import journal as module
 from coord.engine.storage import segments as formats
 from coord.engine.storage import sync_record
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.segments import Segment, State, encode_frame, start_record
+from coord.engine.storage.segments import JournalState, Segment, encode_frame, start_record
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk
 from tests.support.engine.journals import content, filled, opened, segments
@@ -136,7 +136,7 @@ def refusal(disk, text):
     return refused.value.facts
 
 
-START = start_record(0, 0, State())
+START = start_record(0, 0, JournalState())
 ENTRY = formats.ENTRY.pack(formats.IS_ENTRY, 1, 1, 0)
 
 
@@ -160,10 +160,10 @@ def test_damage_is_named_by_file_and_offset():
 def test_a_segment_must_continue_exactly_where_its_predecessor_ended():
     end, crc = len(encode_frame(Segment(1), START)[0]), encode_frame(Segment(1), START)[1]
     for start, file, offset in (
-        (start_record(end + 1, crc, State()), FIRST, end),
-        (start_record(end - 1, crc, State()), FIRST, end),
-        (start_record(end, crc + 1, State()), SECOND, 0),
-        (start_record(end, crc, State(term=1)), SECOND, 0),
+        (start_record(end + 1, crc, JournalState()), FIRST, end),
+        (start_record(end - 1, crc, JournalState()), FIRST, end),
+        (start_record(end, crc + 1, JournalState()), SECOND, 0),
+        (start_record(end, crc, JournalState(term=1)), SECOND, 0),
     ):
         disk, _ = written(start, number=2, disk=written(START)[0])
         assert refusal(disk, "is damaged") == {"file": file, "offset": str(offset)}
@@ -171,7 +171,7 @@ def test_a_segment_must_continue_exactly_where_its_predecessor_ended():
 
 def test_a_missing_segment_is_named():
     assert refusal(written(START, bytes([formats.IS_CONTINUED]))[0], "missing") == {"file": SECOND}
-    later, _ = written(start_record(0, 0, State(first=1, next=2)), number=2)
+    later, _ = written(start_record(0, 0, JournalState(first=1, next=2)), number=2)
     assert refusal(later, "missing") == {"file": FIRST}
     later.replace(SECOND, b"torn")
     assert refusal(later, "is damaged") == {"file": SECOND, "offset": "0"}

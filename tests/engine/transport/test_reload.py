@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from tests.support.engine.linked_nodes import N1, N2, Node, address_table, running
 from tests.support.pki import authority, leaf
 from tests.support.waiting import until
@@ -13,7 +13,7 @@ OLD, NEW = authority("old"), authority("new")
 def contexts(name, issuer, *trusted):
     own = leaf(issuer, name, hosts=[name])
     ca = b"".join(ca.pem for ca in trusted)
-    return Identity(Path(), Path(), Path(), ca, own.pem, own.key).peer_contexts()
+    return TlsIdentity(Path(), Path(), Path(), ca, own.pem, own.key).peer_contexts()
 
 
 async def test_a_peer_of_a_removed_ca_loses_its_link_until_it_renews(caplog):

@@ -9,7 +9,7 @@ import pytest
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, member_pb2, member_pb2_grpc
 from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
-from coord.config.tls import Identity
+from coord.config.tls import TlsIdentity
 from coord.errors import TooMuch
 from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
@@ -125,7 +125,7 @@ async def test_certificates_distinguish_nodes_from_clients(
     ca = ca_file.read_bytes()
     pems = {name: [path.read_bytes() for path in pair] for name, pair in files.items()}
     node = one_node()
-    own = Identity(ca_file, *files["n1"], ca, *pems["n1"])
+    own = TlsIdentity(ca_file, *files["n1"], ca, *pems["n1"])
     credentials = server_credentials(lambda: own, require_client_cert=True)
     async with serving(node, credentials=credentials, authorizer=make_authorizer(node)) as env:
         codes = {}

@@ -12,7 +12,7 @@ from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
 from coord.engine.port import StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 from coord.node.replica import Effects, Replica
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
@@ -155,7 +155,9 @@ class Replicas:
     @property
     def active_leaders(self) -> list[OneNode]:
         return [
-            n for n in self.nodes.values() if n.alive and n.replica.leader.phase is Phase.ACTIVE
+            n
+            for n in self.nodes.values()
+            if n.alive and n.replica.leader.phase is LeaderPhase.ACTIVE
         ]
 
     def settle(self) -> OneNode:

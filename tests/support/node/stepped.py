@@ -2,7 +2,7 @@
 
 from coord.core import commands as c
 from coord.engine.port import Entry, Ready, StateSnapshot
-from coord.node.leader import Phase
+from coord.node.leader import LeaderPhase
 from coord.node.replica import Replica
 from coord.store.v1.peer_pb2 import Envelope, Talk
 from coord.wire.commands import encode_command
@@ -60,7 +60,7 @@ class Node:
         self.step()
         self.commit(*self.engine.proposed())
         self.step()
-        assert self.replica.leader.phase is Phase.ACTIVE
+        assert self.replica.leader.phase is LeaderPhase.ACTIVE
         return self
 
     @property

@@ -39,10 +39,10 @@ from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Outcome, Settings, State
 from coord.engine.port import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
+from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Header, MemberFacts, MemberStream, Report
-from coord.node.progress import Progress
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 
@@ -89,7 +89,7 @@ class OneNode:
         self.state = State(settings=Settings(cluster_id="c-1", cluster_name="test"))
         self.leading = True
         self.draining = False
-        self.progress = Progress()
+        self.apply_monitor = ApplyMonitor()
         self.quorum = True
         self.waiting_for: tuple[NodeName, ...] = ()
         self.leader: OneNode | None = self

@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
-from coord.server.serve import Server, start_server
+from coord.server.serve import ApiServer, start_server
 from tests.support.server.member_stream import SessionClient
 from tests.support.server.one_node import OneNode, RandomSource
 
@@ -19,7 +19,7 @@ async def serving(
 ) -> AsyncIterator[Any]:
     """A real gRPC server on loopback with a client for each service."""
     node = node or OneNode()
-    server: Server = await start_server(
+    server: ApiServer = await start_server(
         node, address=address, clock=node.clock, rng=RandomSource(), **options
     )
     async with AsyncExitStack() as stack:

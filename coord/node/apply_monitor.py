@@ -32,7 +32,7 @@ class PeerProgress(NamedTuple):
     votes: bool
 
 
-class Progress:
+class ApplyMonitor:
     def __init__(self) -> None:
         self.behind = False
         """Another node has applied entries that this one has been lacking for a second, and this

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.node.progress import CHECK_MS, PeerProgress, Progress
+from coord.node.apply_monitor import CHECK_MS, ApplyMonitor, PeerProgress
 
 
 def after(ms, peers, *, applied=lambda at: 10, sync_ms=0):
-    progress = Progress()
+    progress = ApplyMonitor()
     for at in range(0, ms, CHECK_MS):
         progress.check(applied(at), peers(at), peers_needed=1, sync_ms=sync_ms)
     return progress.behind, progress.isolated

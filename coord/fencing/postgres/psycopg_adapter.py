@@ -1,4 +1,4 @@
-"""The guard's `Driver` for psycopg 3 connections, blocking or asynchronous."""
+"""The guard's `Adapter` for psycopg 3 connections, blocking or asynchronous."""
 
 import inspect
 from collections.abc import AsyncIterator
@@ -8,7 +8,7 @@ from typing import Any
 from coord.fencing.postgres.transaction import WRITTEN, ServerError
 
 
-class PsycopgDriver:
+class PsycopgAdapter:
     """A wrapper around a connection needs to have only `execute` and `transaction`."""
 
     def __init__(self, connection: Any) -> None:

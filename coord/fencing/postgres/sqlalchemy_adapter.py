@@ -1,4 +1,4 @@
-"""The guard's `Driver` for SQLAlchemy 2, over psycopg, psycopg2 or asyncpg.
+"""The guard's `Adapter` for SQLAlchemy 2, over psycopg, psycopg2 or asyncpg.
 
 It uses the blocking `Connection` and `Session`. Their asyncio versions run it through `run_sync`.
 """
@@ -24,7 +24,7 @@ DEPTH: Final = "coord_guard_depth"
 """The key in `Connection.info` that counts the open blocks."""
 
 
-class SqlAlchemyDriver:
+class SqlAlchemyAdapter:
     def __init__(self, target: Connection | Session) -> None:
         dialect = (target.get_bind() if isinstance(target, Session) else target).dialect
         if dialect.driver not in DRIVERS:
@@ -34,7 +34,7 @@ class SqlAlchemyDriver:
             )
         self._target = target
         self._block: Any = None
-        """SQLAlchemy's object for the transaction or savepoint that this driver opened."""
+        """SQLAlchemy's object for the transaction or savepoint that this adapter opened."""
 
     @property
     def _connection(self) -> Connection:
