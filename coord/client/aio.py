@@ -11,7 +11,6 @@ from typing import Self
 from coord.api.v1 import member_pb2
 from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
-from coord.client.callbacks.work import Work, WorkRunner
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
 from coord.client.records import HEALTH, Grant, Primary
@@ -23,6 +22,7 @@ from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory
 from coord.client.witness import VARIABLE, register, register_child
+from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
