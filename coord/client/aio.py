@@ -13,9 +13,10 @@ from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
+from coord.client.joining import closed_error
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
-from coord.client.runner import SessionRunner, closed_error
+from coord.client.runner import SessionRunner
 from coord.client.runtime import fork
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
@@ -232,7 +233,7 @@ class Member(MemberAliases):
             # After an `async with` block, programs cancel their waiting tasks and expect no error.
             return driver.leaving and not self._left_block
 
-        await driver.until(lambda: driver.ownership.term(slot) is not None or closed())
+        await driver.changes.until(lambda: driver.ownership.term(slot) is not None or closed())
         if closed():
             raise closed_error(f"{self.group}/{self.member}")
         return Grant(self.group, slot, driver.ownership.term(slot) or 0)

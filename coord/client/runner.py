@@ -1,15 +1,14 @@
 """Connects a `LeaseTracker` to the network, timers and the application's callbacks.
 
 The runner passes the coordinator's messages to the tracker and executes the resulting actions in
-order. It makes no decisions about ownership. It runs in one event loop.
+order. It makes no decisions about ownership. It runs in one event loop. Opening sessions is left to
+`joining`, sending releases to `releases`, and the links between members to `failsafe.runner`.
 """
 
 import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
-from itertools import groupby
 from typing import assert_never
 
 from google.protobuf.duration_pb2 import Duration
@@ -17,7 +16,6 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import member_pb2
 from coord.client import drill
 from coord.client.backoff import PromotionBackoff
-from coord.client.callbacks.calls import Call
 from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.sequencer import Callback, Callbacks
 from coord.client.failsafe.addresses import Addresses
@@ -25,10 +23,12 @@ from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
+from coord.client.joining import Joiner
 from coord.client.ownership import Ownership
-from coord.client.predecessor import Predecessor, observe
 from coord.client.records import Grant, Primary, primary_from_proto
 from coord.client.registration import Registration
+from coord.client.releases import ReleaseSender
+from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import (
     Action,
@@ -42,42 +42,12 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
-from coord.client.transport.stream import HedgedStreams, StreamFactory
-from coord.errors import (
-    BY_REASON,
-    AlreadyExists,
-    CoordError,
-    Rejected,
-    SessionLost,
-    TooMuch,
-    Unavailable,
-)
+from coord.client.transport.hedged_streams import HedgedStreams
+from coord.client.transport.stream import StreamFactory
 from coord.logqueue import sdk_logger
-from coord.ports import MemberMs
+from coord.ports import Clock, MemberMs
 
 log = sdk_logger("coord.client")
-
-OPEN_TIMEOUT_MS = 2_000
-"""If a node opens no session within this time (one or two elections), another node is tried."""
-OPEN_TIMEOUT_DOUBLINGS = 4
-"""The open timeout doubles at most this often, to half a minute. If hundreds of joining members all
-retried every two seconds, the overloaded nodes would never answer any of them."""
-RESUME_TIMEOUT_MS = 15_000
-"""The open timeout while the member's previous session may still have to expire. A node itself
-waits 10 s for that."""
-REOPEN_MS = 1_000
-"""Delay between attempts to reopen a session that the coordinator rejects, for example because
-another process uses this member's id. Such errors need an operator."""
-RELEASE_BATCH_MS = 10
-"""Minimum gap between Released messages. The first is sent at once, because a successor may be
-waiting for it."""
-SLOTS_PER_BATCH_MS = 200
-"""The gap is 1 ms per this many owned slots if that is longer, because the node answers each
-Released with the full list of owned slots."""
-RELEASED_MAX = 1_000
-"""Maximum slots per Released message: about 20 KB; nodes accept up to 256 KiB."""
-CLOSE_TIMEOUT_MS = 1_000
-"""How long to wait for Close to be confirmed. If it is lost, the slots move when the lease ends."""
 
 
 class SessionRunner:
@@ -102,9 +72,11 @@ class SessionRunner:
         self._pool = pool
         self._tracker = tracker or LeaseTracker()
         self.ownership = Ownership(self._tracker, pool.clock)
-        self._under_agent = isinstance(tracker, HandoffTracker)
-        """The agent repeats refused joins itself, and its guardian ends work that does not stop."""
-        self._end_stuck = end_stuck_callbacks and not self._under_agent
+        self.changes = ChangeSignal()
+        """Notified when the session, the lease or the state of a slot may have changed."""
+        # The agent's guardian ends work that does not stop.
+        under_agent = isinstance(tracker, HandoffTracker)
+        self._end_stuck = end_stuck_callbacks and not under_agent
         self.callbacks = Callbacks(
             on_promote,
             on_demote,
@@ -112,8 +84,8 @@ class SessionRunner:
             overdue=OverdueCheck(
                 self.ownership, self._now, lambda: self.release_timeout_ms, enabled=self._end_stuck
             ),
-            track=not self._under_agent,
-            on_ready=self._notify_waiters,
+            track=not under_agent,
+            on_ready=self.changes.notify,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
         )
@@ -121,10 +93,21 @@ class SessionRunner:
             pool,
             on_message=self._on_response,
             on_connected=self._resend,
-            on_error=self._handle_open_error,
+            on_error=lambda error: self._joiner.handle_error(error),
             on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
             lease=self._tracker.lease,
         )
+        self._joiner: Joiner = Joiner(
+            open_request.group,
+            open_request.member,
+            registration,
+            pool,
+            self._streams,
+            self.changes,
+            has_session=lambda: self._tracker.session is not None,
+            leaving=lambda: self.leaving,
+        )
+        self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
         self._failsafe = FailsafeRunner(
             open_request.group,
             open_request.member,
@@ -147,19 +130,12 @@ class SessionRunner:
         self._actions: deque[Action] = deque()
         self._pending_logs: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._executing = False
-        self._changed = asyncio.Event()
         self._tick_timer: DeadlineTimer | None = None
-        self._open_timer: asyncio.TimerHandle | None = None
-        self._released: list[SendReleased] = []
-        self._release_timer: asyncio.TimerHandle | None = None
-        self._released_at = MemberMs(0)
-        self._pending_close: SendClose | None = None
-        self._open_error: CoordError | None = None
-        self._last_error = "no answer"
         self._extended_ms = 0
-        self._first_open = True
-        self._open_timeouts = 0
-        """Consecutive nodes that did not open a session in time."""
+
+    @property
+    def clock(self) -> Clock:
+        return self._pool.clock
 
     @property
     def release_timeout_ms(self) -> int:
@@ -174,69 +150,19 @@ class SessionRunner:
         if isinstance(self._tracker, HandoffTracker):
             self._run_actions(self._tracker.resume(self._now()))
             self._failsafe.follow_roles()
-        if self._tracker.session is None:
-            await self._pool.identify(timeout_ms / 2000)
-            self._request_session()
-        else:
-            self._first_open = False
-        self._streams.connect()
-        predecessor = None
-        while True:
-            try:
-                await self._wait_for_session(timeout_ms)
-                return
-            except AlreadyExists as refusal:
-                if self._under_agent:
-                    raise
-                if predecessor is None:
-                    predecessor = Predecessor(self._now(), refusal, timeout_ms)
-                    log.warning(
-                        "%s: an earlier session holds this id; waiting for its lease to end",
-                        self._name,
-                    )
-                if predecessor.is_overdue(self._now()):
-                    request = self._open_request
-                    if predecessor.is_alive(
-                        await observe(self._pool, request.group, request.member)
-                    ):
-                        raise
-            if await self.until(lambda: self.leaving, predecessor.retry_ms):
-                raise closed_error(self._name)
-            self._open_error = None
-            self._request_session()
-
-    async def _wait_for_session(self, timeout_ms: int) -> None:
-        tracker = self._tracker
-        answered = await self.until(
-            lambda: tracker.session is not None or self._open_error is not None or self.leaving,
-            timeout_ms,
-        )
-        if self._open_error is not None:
-            raise self._open_error
-        if self.leaving and self._first_open:
-            raise closed_error(self._name)
-        if not answered:
-            member, group = self._open_request.member, self._open_request.group
-            tried = ", ".join(self._pool.endpoints)
-            raise Unavailable(
-                f"no node confirmed a session for member '{member}' of group '{group}' "
-                f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
-                f"half of the nodes running? If a session was opened, it ends with its lease"
-            )
+        # The agent repeats refused joins itself.
+        under_agent = isinstance(self._tracker, HandoffTracker)
+        await self._joiner.join(timeout_ms, await_predecessor=not under_agent)
 
     async def leave(self) -> None:
         """Stops the work, closes the session, and waits briefly for the confirmation."""
         self.leaving = True
-        self._notify_waiters()
+        self.changes.notify()
         self._run_actions(self._tracker.leave(self._now()))
         if not await self._wait_until_stopped():
             log.error("work did not stop in time; its slots move when the lease ends")
             return
-        confirmed = await self.until(lambda: self._pending_close is None, CLOSE_TIMEOUT_MS // 2)
-        if not confirmed:
-            self._streams.switch_node()
-            confirmed = await self.until(lambda: self._pending_close is None, CLOSE_TIMEOUT_MS // 2)
-        if confirmed and not self._first_open:
+        if await self._releases.wait_close_confirmed() and self._joiner.has_joined:
             self._registration.closed()
 
     async def _wait_until_stopped(self) -> bool:
@@ -249,7 +175,7 @@ class SessionRunner:
             if left_ms <= 0 and not self._end_stuck:
                 return False
             # At most a second at a time, because the group's timeout may change.
-            await self.until(
+            await self.changes.until(
                 lambda: not self._tracker.stopping, None if self._end_stuck else min(left_ms, 1000)
             )
         return True
@@ -258,10 +184,12 @@ class SessionRunner:
         if self.closed:
             return
         self.leaving = self.closed = True
-        self._notify_waiters()
-        for timer in (self._tick_timer, self._open_timer, self._release_timer, self._backoff_timer):
+        self.changes.notify()
+        for timer in (self._tick_timer, self._backoff_timer):
             if timer is not None:
                 timer.cancel()
+        self._joiner.cancel_timer()
+        self._releases.cancel_timer()
         self.callbacks.close()
         await self._failsafe.close()
         await self._streams.close()
@@ -276,7 +204,7 @@ class SessionRunner:
         else:
             self._run_actions(self._tracker.step_down(self._now(), slot))
         if self.callbacks.caller is None:
-            await self.until(lambda: slot not in self._tracker.stopping or self.closed)
+            await self.changes.until(lambda: slot not in self._tracker.stopping or self.closed)
         else:
             await asyncio.sleep(0)  # The demotion may wait for the caller, and cancels it here.
 
@@ -313,27 +241,6 @@ class SessionRunner:
     def expedite_heartbeat(self) -> None:
         self._run_actions(self._tracker.expedite_heartbeat(self._now()))
 
-    async def until(self, condition: Callable[[], bool], timeout_ms: int | None = None) -> bool:
-        """Waits until `condition` holds. Returns False on timeout."""
-        try:
-            async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
-                while not condition():
-                    await self._changed.wait()
-        except TimeoutError:
-            return condition()
-        return True
-
-    async def wait_for_call(self, call: Call, timeout_ms: int) -> None:
-        """Like `Call.wait`, with the timeout on the member's clock."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(None) as timeout:
-                at = self._now() + timeout_ms
-                timer = DeadlineTimer(self._pool.clock, at, lambda: timeout.reschedule(0))
-                try:
-                    await call.wait()
-                finally:
-                    timer.cancel()
-
     # Actions from the tracker.
 
     def _run_actions(self, actions: list[Action]) -> None:
@@ -349,12 +256,8 @@ class SessionRunner:
                 self._execute(self._actions.popleft())
         finally:
             self._executing = False
-        if self._released and self._release_timer is None:
-            batch_ms = max(
-                RELEASE_BATCH_MS, len(self._tracker.authority.terms) // SLOTS_PER_BATCH_MS
-            )
-            wait_s = max(0, self._released_at + batch_ms - self._now()) / 1000
-            self._release_timer = asyncio.get_running_loop().call_later(wait_s, self._send_released)
+        if self._releases.queued:
+            self._releases.schedule(owned=self._owned())
         self._schedule_tick()
         if self._tracker.failsafe.view is not None:
             self._follow_extension()
@@ -368,7 +271,7 @@ class SessionRunner:
         extended_ms = self._tracker.failsafe.extended_ms
         if extended_ms != self._extended_ms:
             self._extended_ms = extended_ms
-            self._notify_waiters()
+            self.changes.notify()
             if self.on_update is not None:
                 self.callbacks.notify("the update callback", self.on_update)
         self._failsafe.follow_lease()
@@ -383,7 +286,7 @@ class SessionRunner:
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     self.callbacks.promote(self._grant(slot, term))
-                    self._notify_waiters()
+                    self.changes.notify()
             case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
                 self.callbacks.demote(self._grant(slot, term, why))
@@ -393,14 +296,12 @@ class SessionRunner:
                 for slot, term in self.ownership.terms().items():
                     self.callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
-                self._released.append(action)
+                self._releases.queued.append(action)
             case SendClose():
-                self._released.clear()  # Close releases all slots.
-                self._pending_close = action
-                self._send_close(action)
+                self._releases.close_session(action)
             case Reopen(why):
                 self._log(logging.INFO, "rejoining: %s: %s", self._name, why)
-                self._request_session()
+                self._joiner.request_session()
             case LogWarning(text):
                 self._log(logging.WARNING, "%s: %s", self._name, text)
             case AskPromise():
@@ -424,26 +325,6 @@ class SessionRunner:
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 
-    def _send_released(self) -> None:
-        """Sends pending releases in batches: one message per slot would overload the node."""
-        self._release_timer, self._released_at = None, self._now()
-        released, self._released = self._released, []
-        for (session, stepping_down), batch in groupby(
-            released, lambda one: (one.session, one.stepping_down)
-        ):
-            terms = [member_pb2.SlotTerm(slot=one.slot, term=one.term) for one in batch]
-            for start in range(0, len(terms), RELEASED_MAX):
-                message = member_pb2.Released(
-                    session_id=session,
-                    slot_terms=terms[start : start + RELEASED_MAX],
-                    stepping_down=stepping_down,
-                )
-                self._streams.send(member_pb2.SessionRequest(released=message))
-
-    def _send_close(self, action: SendClose) -> None:
-        close = member_pb2.Close(session_id=action.session)
-        self._streams.send(member_pb2.SessionRequest(close=close))
-
     def _schedule_tick(self) -> None:
         at = self._tracker.wake_at()
         if self._tick_timer is not None:
@@ -459,7 +340,7 @@ class SessionRunner:
 
     def _stopped(self, grant: Grant) -> None:
         self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))
-        self._notify_waiters()
+        self.changes.notify()
 
     def _work_failed(self, grant: Grant, reason: str) -> None:
         if self.ownership.term(grant.slot) == grant.term:
@@ -479,7 +360,7 @@ class SessionRunner:
                 self._registration.follow_cluster()
                 for ack in response.acks.acks:
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
-                self._notify_waiters()
+                self.changes.notify()
             case "roles":
                 roles = response.roles
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:
@@ -504,16 +385,12 @@ class SessionRunner:
             case "opened":
                 self._handle_opened(response.opened)
             case "open_failed":
-                self._handle_open_failed(response.open_failed)
+                self._joiner.handle_open_failed(response.open_failed)
             case "closed":
                 ended = response.closed
-                if (
-                    self._pending_close is not None
-                    and ended.session_id == self._pending_close.session
-                ):
-                    self._pending_close = None
+                self._releases.session_ended(ended.session_id)
                 self._run_actions(tracker.closed(now, ended.session_id, ended.cause, ended.reason))
-                self._notify_waiters()
+                self.changes.notify()
             case "drill_requested":
                 drill_request = response.drill_requested
                 if self._open_request.drillable and drill_request.session_id == tracker.session:
@@ -526,8 +403,7 @@ class SessionRunner:
                     )
 
     def _handle_opened(self, opened: member_pb2.Opened) -> None:
-        self._registration.opened(opened.resume_token)
-        self._first_open, self._open_timeouts = False, 0
+        self._joiner.handle_opened(opened)
         self._run_actions(
             self._tracker.opened(
                 self._now(),
@@ -537,60 +413,12 @@ class SessionRunner:
                 drift_ppm=opened.max_clock_drift_ppm,
             )
         )
-        self._notify_waiters()
-
-    def _handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
-        if self._registration.is_pending(failed.request_id):
-            self._handle_open_error(BY_REASON.get(failed.reason, CoordError)(failed.message))
-
-    def _handle_open_error(self, error: CoordError) -> None:
-        """Handles a failure to open a session or a stream."""
-        if not self._registration.pending:
-            return
-        repeated, self._last_error = str(error) == self._last_error, str(error)
-        if isinstance(error, SessionLost):
-            self._request_session()  # This request's session has already ended.
-        elif isinstance(error, TooMuch) or not isinstance(error, Rejected):
-            self._streams.switch_node()
-        elif self._first_open:
-            self._registration.pending = False
-            self._open_error = error
-            self._notify_waiters()
-        else:
-            if not repeated:
-                log.error("cannot rejoin the group, retrying: %s", error)
-            self._set_open_timer(REOPEN_MS, self._request_session)
-
-    def _request_session(self) -> None:
-        """Requests a session under a new request id."""
-        self._registration.begin()
-        self._send_open()
-
-    def _send_open(self) -> None:
-        self._streams.send(self._registration.message())
-        # Timeouts at a minority of the nodes are no sign of overload.
-        doublings = self._open_timeouts - max(0, (len(self._pool.endpoints) - 3) // 2)
-        timeout_ms = OPEN_TIMEOUT_MS << max(0, min(doublings, OPEN_TIMEOUT_DOUBLINGS))
-        if self._registration.resuming:
-            timeout_ms = max(timeout_ms, RESUME_TIMEOUT_MS)
-        self._set_open_timer(timeout_ms, self._open_timed_out)
-
-    def _open_timed_out(self) -> None:
-        if self._registration.pending:
-            self._open_timeouts += 1
-            self._streams.switch_node()
-
-    def _set_open_timer(self, wait_ms: int, then: Callable[[], None]) -> None:
-        if self._open_timer is not None:
-            self._open_timer.cancel()
-        self._open_timer = asyncio.get_running_loop().call_later(wait_ms / 1000, then)
+        self.changes.notify()
 
     def _resend(self) -> None:
         """Resends unanswered requests on a new stream."""
-        if self._registration.pending:
-            self._send_open()
-        if self._pending_close is not None:
-            self._send_close(self._pending_close)
+        self._joiner.send_pending_open()
+        self._releases.send_pending_close()
         if self._tracker.session is not None:
             self._run_actions(self._tracker.stream_lost(self._now()))
 
@@ -602,19 +430,11 @@ class SessionRunner:
     def _owned(self) -> int:
         return len(self._tracker.authority.terms)
 
-    def _notify_waiters(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
-
     def _grant(self, slot: int, term: int, why: str = "") -> Grant:
         return Grant(self._open_request.group, slot, term, why)
 
     def _describe(self, slot: int, term: int) -> str:
         return f"{self._name} slot {slot} term {term}"
-
-
-def closed_error(name: str) -> Unavailable:
-    return Unavailable(f"member {name} was closed; call start() to join the group again")
 
 
 def _ms(duration: Duration) -> int:

@@ -17,7 +17,7 @@ from coord.client.aio import Member
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
-from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
+from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
 from coord.host_clock import member_clock
@@ -126,7 +126,7 @@ class SharedConnection(SharedConnectionAliases):
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         assert self._pool is not None
         if not self._multiplex:
-            return SessionStream(self._pool, endpoint, on_message, on_end)
+            return GrpcStream(self._pool, endpoint, on_message, on_end)
         shared = self._streams.get(endpoint)
         if shared is None:
             shared = self._streams[endpoint] = _MultiplexedStream(self, self._pool, endpoint)
@@ -205,7 +205,7 @@ class _MultiplexedStream:
         late."""
         self.last_ack_s = 0.0
         """When the last acknowledgement arrived, on the event loop's clock."""
-        self.stream = SessionStream(
+        self.stream = GrpcStream(
             pool, endpoint, self._handle_response, self._handle_end, UNSENT_MAX
         )
 
@@ -324,8 +324,8 @@ class _MultiplexedStream:
             target.on_message(target, response)
 
 
-class _MemberStream(SessionStream):
-    """One member's share of a multiplexed stream, with the interface of a stream of its own."""
+class _MemberStream:
+    """One member's share of a multiplexed stream, as a `SessionStream` of its own."""
 
     def __init__(self, shared: _MultiplexedStream, on_message: OnMessage, on_end: OnEnd) -> None:
         self.endpoint = shared.endpoint

@@ -10,6 +10,7 @@ from coord.client.callbacks.calls import Call, check_callback, current_call
 from coord.client.callbacks.spawned import POLL_MS, Spawned
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
+from coord.client.runtime.timers import DeadlineTimer
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
@@ -52,7 +53,9 @@ class WorkRunner:
         driver, caller = self._driver, current_call.get()
         outer = caller.spawned if caller else None
         while True:
-            await driver.until(lambda: driver.leaving or self._startable_grant() is not None)
+            await driver.changes.until(
+                lambda: driver.leaving or self._startable_grant() is not None
+            )
             if driver.leaving:
                 return
             if (grant := self._startable_grant()) is not None:
@@ -91,7 +94,7 @@ class WorkRunner:
         """Returns when the work has ended and may be started again."""
         try:
             while not call.done and (safe_ms := self._safe_ms()) > 0:
-                await self._driver.wait_for_call(call, safe_ms)
+                await self._wait_for_call(call, safe_ms)
             if not call.done and not call.cancel_requested:
                 log.warning("%s is cancelled, because the lease is about to end", call.name)
             timeout_ms = self._driver.ownership.left_ms() + self._driver.release_timeout_ms
@@ -116,7 +119,7 @@ class WorkRunner:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
                 while not call.done and (left_ms := ownership.left_ms()) > 0:
-                    await self._driver.wait_for_call(call, left_ms)
+                    await self._wait_for_call(call, left_ms)
                 await call.wait(LATE_MS)
                 if not call.done:
                     # Libraries sometimes swallow a cancellation.
@@ -137,6 +140,18 @@ class WorkRunner:
                 return
         if self._is_held(grant):
             self._driver.fail_slot(self._slot, "the work did not stop")
+
+    async def _wait_for_call(self, call: Call, timeout_ms: int) -> None:
+        """Like `Call.wait`, with the timeout on the member's clock."""
+        clock = self._driver.clock
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as timeout:
+                at = clock.member_ms() + timeout_ms
+                timer = DeadlineTimer(clock, at, lambda: timeout.reschedule(0))
+                try:
+                    await call.wait()
+                finally:
+                    timer.cancel()
 
     def _is_held(self, grant: Grant) -> bool:
         return self._driver.callbacks.ready_grant(self._slot) == grant

@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Callable
 
 from coord.client import aio
+from coord.client.joining import closed_error
 from coord.client.records import Grant
-from coord.client.runner import SessionRunner, closed_error
+from coord.client.runner import SessionRunner
 from coord.errors import InvalidArgument
 from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
 

@@ -96,7 +96,9 @@ class InMemoryPool(StreamFactory):
         return _Stream(self._coordinator, on_message)
 
 
-class _Stream(SessionStream):
+class _Stream:
+    """A `SessionStream` to an `InMemoryCoordinator`."""
+
     def __init__(self, coordinator: InMemoryCoordinator, on_message: OnMessage) -> None:
         self.endpoint = ENDPOINT
         self._coordinator = coordinator
@@ -107,9 +109,8 @@ class _Stream(SessionStream):
     def put(self, request: member_pb2.SessionRequest) -> None:
         self._coordinator.handle(request)
 
-    @property
-    def backlogged(self) -> bool:
-        return False
+    def responsive_s(self) -> float:
+        return 0.0
 
     @property
     def connected(self) -> bool:

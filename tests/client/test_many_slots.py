@@ -3,7 +3,7 @@
 import time
 
 import coord
-from coord.client.runner import RELEASE_BATCH_MS, RELEASED_MAX
+from coord.client.releases import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.client.trackers import S1, only, standby

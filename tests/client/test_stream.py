@@ -1,21 +1,21 @@
-"""coord.client.transport.stream and hedging: which paths a member tries, and when. Time is
-simulated."""
+"""HedgedStreams and its parts: which paths a member tries, and when. Time is simulated."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from coord.api.v1 import member_pb2
-from coord.client.transport import stream
+from coord.client.transport import hedged_streams, path_search
 from coord.client.transport.endpoints import PREFERRED_RETRY_MS, Endpoints
+from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.hedging import (
     EXPIRED_PAUSE_MS,
+    SPARE_IDLE_MS,
     UNANSWERED_MAX,
     UNANSWERED_NEW_MAX,
     Lease,
     Unanswered,
 )
-from coord.client.transport.stream import SPARE_IDLE_MS, HedgedStreams
 from tests.support.randomness import FixedRandom
 
 Response = member_pb2.SessionResponse
@@ -153,7 +153,8 @@ class Member:
 def create(monkeypatch):
     def create(*args, **options):
         member = Member(*args, **options)
-        monkeypatch.setattr(stream, "asyncio", SimpleNamespace(get_running_loop=lambda: member))
+        for module in (hedged_streams, path_search):
+            monkeypatch.setattr(module, "asyncio", SimpleNamespace(get_running_loop=lambda: member))
         return member
 
     return create
@@ -242,6 +243,23 @@ def test_few_members_of_a_process_make_a_handshake_with_another_node(create):
     member.heartbeat(1000)
     member.run_until(1500)
     assert member.tried == "ac"
+
+
+@pytest.mark.parametrize(("silent", "tried"), [(False, "ab"), (True, "abc")])
+def test_a_connected_node_needs_a_handshake_if_its_stream_is_silent(create, silent, tried):
+    """The other members have used up the turns at "a". Only a working stream is worth the wait."""
+    member = create("abc")
+    member.connected = "ab"
+    member.heartbeat(1000)
+    member.run_until(1500)
+    main = member.opened[1]
+    main.ack()
+    if not silent:
+        member.first.reply(WAITING)
+    member.others_try("a")
+    member.heartbeat(2500)
+    member.run_until(3000)
+    assert member.tried == tried
 
 
 def test_no_spare_stream_is_opened_while_another_member_searches(create):

@@ -20,6 +20,9 @@ SINGLE_ADDRESS_ATTEMPTS = 4
 EXPIRED_PAUSE_MS = 4_000
 """The longest pause between attempts once the lease has ended."""
 UNANSWERED_MAX, UNANSWERED_NEW_MAX = 32, 8
+SPARE_IDLE_MS = 10_000
+"""Spare streams are checked after one to two times this long. Those that have been unused for this
+long are closed, unless they are among the ones that a member keeps."""
 
 
 class Unanswered:

@@ -17,12 +17,12 @@ from coord import host_clock
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, runner
+from coord.client import aio, joining, releases, runner
 from coord.client.callbacks import calls, sequencer
 from coord.client.failsafe import runner as failsafe_runner
 from coord.client.registration import Registration
 from coord.client.runtime import timers
-from coord.client.transport import endpoints, hedging, pool, stream, survey
+from coord.client.transport import endpoints, hedging, pool, survey
 from coord.core import pauses
 from coord.engine.storage import journal
 from coord.errors import CoordError
@@ -30,16 +30,16 @@ from coord.sim.env.kernel import START_TIME, TOKEN, current
 from coord.sim.patches import Patches
 
 INTERVALS = (
-    (runner, "OPEN_TIMEOUT_MS"),
-    (runner, "RESUME_TIMEOUT_MS"),
-    (runner, "REOPEN_MS"),
-    (runner, "CLOSE_TIMEOUT_MS"),
+    (joining, "OPEN_TIMEOUT_MS"),
+    (joining, "RESUME_TIMEOUT_MS"),
+    (joining, "REOPEN_MS"),
+    (releases, "CLOSE_TIMEOUT_MS"),
     (failsafe_runner, "REOPEN_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
     (hedging, "EXPIRED_PAUSE_MS"),
     (pool, "SURVEY_PAUSE_MS"),
     (survey, "STRAGGLERS_S"),
-    (stream, "SPARE_IDLE_MS"),
+    (hedging, "SPARE_IDLE_MS"),
     (agent, "JOIN_RETRY_S"),
     (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
@@ -95,7 +95,7 @@ async def _register(socket: str, group: str, member: str) -> str:
     return caller.witness_id
 
 
-async def _observe(nodes: stream.StreamFactory, group: str, member: str) -> None:
+async def _observe(nodes: pool.ChannelPool, group: str, member: str) -> None:
     """Simulated nodes serve only session streams."""
 
 
@@ -127,7 +127,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
     try:
         patches.replace(aio, "Registration", SimRegistration)
         patches.replace(aio, "register", _register)
-        patches.replace(runner, "observe", _observe)
+        patches.replace(joining, "observe", _observe)
         patches.replace(guardian_client, "asyncio", _ASYNCIO)
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
         patches.replace(
@@ -145,6 +145,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
             patches.replace(module, "os", _OS)
         for module in (
             runner,
+            joining,
             failsafe_runner,
             sequencer,
             calls,

@@ -132,7 +132,7 @@ class _Pipe:
             self._member.world.after(wait_us, then)
 
 
-class SimStream(SessionStream):
+class SimStream:
     """What was sent may still arrive after the sender has closed the stream or died."""
 
     def __init__(
@@ -170,9 +170,8 @@ class SimStream(SessionStream):
         if self._open and self._loop.alive:
             self._up.send(partial(self._arrive, request))
 
-    @property
-    def backlogged(self) -> bool:
-        return False
+    def responsive_s(self) -> float:
+        return 0.0
 
     @property
     def connected(self) -> bool:

@@ -13,7 +13,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
 from coord.agent.witness import registry
-from coord.client import runner
+from coord.client import joining, runner
 from coord.client.runner import SessionRunner
 from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
@@ -90,7 +90,8 @@ def driver_does_not_wait(patches: Patches) -> None:
 
 
 def driver_log_blocks(patches: Patches) -> None:
-    patches.replace(runner, "log", logging.getLogger("coord.sim.unqueued"))
+    for module in (runner, joining):
+        patches.replace(module, "log", logging.getLogger("coord.sim.unqueued"))
 
 
 def supervisor_does_not_wait(patches: Patches) -> None:

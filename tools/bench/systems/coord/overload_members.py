@@ -26,7 +26,9 @@ from coord.api.v1 import member_pb2, types_pb2
 from coord.client.cadence import heartbeat_wait_ms
 from coord.client.transport import hedging
 from coord.client.transport.endpoints import BACKOFF_MS
-from coord.client.transport.stream import READ_S, SPARE_IDLE_MS, TURN_SHARE, UNSENT_MAX
+from coord.client.transport.hedging import SPARE_IDLE_MS
+from coord.client.transport.path_search import READ_S, TURN_SHARE
+from coord.client.transport.stream import UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
 
 GROUP_SIZE = 4

@@ -1,0 +1,174 @@
+"""Gets a member its sessions: sends Open, repeats it on other nodes, and handles refusals."""
+
+import asyncio
+from collections.abc import Callable
+
+from coord.api.v1 import member_pb2
+from coord.client.predecessor import Predecessor, observe
+from coord.client.registration import Registration
+from coord.client.runtime.change_signal import ChangeSignal
+from coord.client.transport.hedged_streams import HedgedStreams
+from coord.client.transport.pool import ChannelPool
+from coord.errors import (
+    BY_REASON,
+    AlreadyExists,
+    CoordError,
+    Rejected,
+    SessionLost,
+    TooMuch,
+    Unavailable,
+)
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client")
+
+OPEN_TIMEOUT_MS = 2_000
+"""If a node opens no session within this time (one or two elections), another node is tried."""
+OPEN_TIMEOUT_DOUBLINGS = 4
+"""The open timeout doubles at most this often, to half a minute. If hundreds of joining members all
+retried every two seconds, the overloaded nodes would never answer any of them."""
+RESUME_TIMEOUT_MS = 15_000
+"""The open timeout while the member's previous session may still have to expire. A node itself
+waits 10 s for that."""
+REOPEN_MS = 1_000
+"""Delay between attempts to reopen a session that the coordinator rejects, for example because
+another process uses this member's id. Such errors need an operator."""
+
+
+class Joiner:
+    """A refusal of the first session is raised to the caller of `join`. For later sessions there is
+    no caller, so they are requested until one opens."""
+
+    def __init__(
+        self,
+        group: str,
+        member: str,
+        registration: Registration,
+        pool: ChannelPool,
+        streams: HedgedStreams,
+        changes: ChangeSignal,
+        *,
+        has_session: Callable[[], bool],
+        leaving: Callable[[], bool],
+    ) -> None:
+        self._group, self._member = group, member
+        self._registration = registration
+        self._pool = pool
+        self._streams = streams
+        self._changes = changes
+        self._has_session = has_session
+        self._leaving = leaving
+        self.has_joined = False
+        """Whether there has been a session."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._refusal: CoordError | None = None
+        """For `join` to raise."""
+        self._last_error = "no answer"
+        self._timeouts = 0
+        """Consecutive nodes that did not open a session in time."""
+
+    async def join(self, timeout_ms: int, *, await_predecessor: bool) -> None:
+        """Connects and waits for the first session, which an agent may have handed over already.
+        With `await_predecessor`, a dead process's session under this id is waited out."""
+        if self._has_session():
+            self.has_joined = True
+        else:
+            await self._pool.identify(timeout_ms / 2000)
+            self.request_session()
+        self._streams.connect()
+        name, clock, predecessor = f"{self._group}/{self._member}", self._pool.clock, None
+        while True:
+            try:
+                await self._wait_for_session(timeout_ms)
+                return
+            except AlreadyExists as refusal:
+                if not await_predecessor:
+                    raise
+                if predecessor is None:
+                    predecessor = Predecessor(clock.member_ms(), refusal, timeout_ms)
+                    log.warning(
+                        "%s: an earlier session holds this id; waiting for its lease to end", name
+                    )
+                if predecessor.is_overdue(clock.member_ms()) and predecessor.is_alive(
+                    await observe(self._pool, self._group, self._member)
+                ):
+                    raise
+            if await self._changes.until(self._leaving, predecessor.retry_ms):
+                raise closed_error(name)
+            self._refusal = None
+            self.request_session()
+
+    async def _wait_for_session(self, timeout_ms: int) -> None:
+        answered = await self._changes.until(
+            lambda: self._has_session() or self._refusal is not None or self._leaving(), timeout_ms
+        )
+        if self._refusal is not None:
+            raise self._refusal
+        if self._leaving() and not self.has_joined:
+            raise closed_error(f"{self._group}/{self._member}")
+        if not answered:
+            tried = ", ".join(self._pool.endpoints)
+            raise Unavailable(
+                f"no node confirmed a session for member '{self._member}' of group '{self._group}' "
+                f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
+                f"half of the nodes running? If a session was opened, it ends with its lease"
+            )
+
+    def request_session(self) -> None:
+        """Requests a session under a new request id."""
+        self._registration.begin()
+        self.send_pending_open()
+
+    def send_pending_open(self) -> None:
+        if not self._registration.pending:
+            return
+        self._streams.send(self._registration.message())
+        # Timeouts at a minority of the nodes are no sign of overload.
+        doublings = self._timeouts - max(0, (len(self._pool.endpoints) - 3) // 2)
+        timeout_ms = OPEN_TIMEOUT_MS << max(0, min(doublings, OPEN_TIMEOUT_DOUBLINGS))
+        if self._registration.resuming:
+            timeout_ms = max(timeout_ms, RESUME_TIMEOUT_MS)
+        self._set_timer(timeout_ms, self._timed_out)
+
+    def handle_opened(self, opened: member_pb2.Opened) -> None:
+        self._registration.opened(opened.resume_token)
+        self.has_joined, self._timeouts = True, 0
+
+    def handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
+        if self._registration.is_pending(failed.request_id):
+            self.handle_error(BY_REASON.get(failed.reason, CoordError)(failed.message))
+
+    def handle_error(self, error: CoordError) -> None:
+        """Handles a failure to open a session or a stream."""
+        if not self._registration.pending:
+            return
+        repeated, self._last_error = str(error) == self._last_error, str(error)
+        if isinstance(error, SessionLost):
+            self.request_session()  # This request's session has already ended.
+        elif isinstance(error, TooMuch) or not isinstance(error, Rejected):
+            self._streams.switch_node()
+        elif not self.has_joined:
+            self._registration.pending = False
+            self._refusal = error
+            self._changes.notify()
+        else:
+            if not repeated:
+                log.error("cannot rejoin the group, retrying: %s", error)
+            self._set_timer(REOPEN_MS, self.request_session)
+
+    def cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _set_timer(self, wait_ms: int, then: Callable[[], None]) -> None:
+        self.cancel_timer()
+        self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, then)
+
+    def _timed_out(self) -> None:
+        if self._registration.pending:
+            self._timeouts += 1
+            self._streams.switch_node()
+
+
+def closed_error(name: str) -> Unavailable:
+    return Unavailable(f"member {name} was closed; call start() to join the group again")
