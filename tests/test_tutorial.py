@@ -68,6 +68,7 @@ def shell(tmp_path):
         **{name: value for name, value in os.environ.items() if not name.startswith("COORD_")},
         "PATH": f"{tmp_path / 'programs'}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         "TZ": "UTC",
+        "COLUMNS": "120",
         "TMPDIR": str(tmp_path / "temporary"),
     }
     with subprocess.Popen(
