@@ -61,7 +61,7 @@ class Member(MemberAliases):
     After a demotion, the member renews its lease while the work stops, up to the group's
     `release_timeout`. Code that still runs then is cancelled again, and a second later the process
     exits with status 70. That happens sooner if the lease would end first, or if the event loop is
-    blocked while the code runs. docs/how-to/sdk.md says which threads and processes count.
+    blocked while the code runs. docs/how-to/sdk-stopping.md says which threads and processes count.
     """
 
     @accept_old_keywords
