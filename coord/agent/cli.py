@@ -22,6 +22,7 @@ from coord.agent.startup import MissingFile, check_tls_files
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
+from coord.net.addresses import split_host_port
 from coord.terminal import echo, fit, terminal_width
 
 if TYPE_CHECKING:
@@ -331,10 +332,10 @@ async def _find_clone_source(identity: Identity) -> str:
         raise Conflict(
             f"{identity.id} is the primary: run `coordctl switchover {identity.group}` first"
         )
-    host, _, port = primary.address.rpartition(":")
+    host, port = split_host_port(primary.address)
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, connection = await asyncio.open_connection(host.strip("[]"), port)
+            _, connection = await asyncio.open_connection(host, port)
         connection.close()
     except OSError:
         raise Unavailable(

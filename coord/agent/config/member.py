@@ -16,6 +16,7 @@ from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Progr
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
+from coord.net.addresses import split_host_port
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +101,7 @@ def _read_http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
     if "http" not in sections:
         return None
     table = sections.table("http")
-    host, _, port = table.text("listen").rpartition(":")
+    host, port = split_host_port(table.text("listen"), keep_brackets=True)
     table.finish()
     if not (host and "/" not in host and port.isdecimal() and 0 < int(port) < 65_536):
         table.error("listen", "must be host:port", 'such as "10.0.0.1:8008" or "*:8008"')
