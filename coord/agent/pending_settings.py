@@ -10,7 +10,8 @@ from hashlib import sha256
 from typing import Any, Final
 
 from coord.agent.config.member import MemberConfig
-from coord.config.document import duration_text, value_text
+from coord.config.document import value_text
+from coord.config.durations import format_duration
 
 SESSION_KEYS: Final = ("address", "zone", "region", "priority", "nofailover", "drillable")
 COMMAND_SHOWN: Final = 60
@@ -28,7 +29,7 @@ def fixed_settings(settings: MemberConfig) -> dict[str, str]:
         **{f"member.{key}": value_text(getattr(settings.member, key)) for key in SESSION_KEYS},
         "process.command": command,
         "process.stop_signal": program.stop_signal.name,
-        "process.stop_timeout": duration_text(program.stop_timeout_ms),
+        "process.stop_timeout": format_duration(program.stop_timeout_ms),
     }
 
 

@@ -12,11 +12,11 @@ from typing import Any, Final
 from coord.config.document import (
     RELOADED_KEYS,
     ConfigFile,
-    duration_text,
     node_settings,
     ratio_text,
     value_text,
 )
+from coord.config.durations import format_duration
 from coord.core.commands import ConfiguredGroup
 from coord.core.ids import GroupName
 from coord.core.spec import GROUP_SETTINGS, GroupSpec, Setting, SettingKind
@@ -27,8 +27,8 @@ PRESENT: Final = "present"
 ABSENT: Final = "absent"
 _SETTINGS: Final[tuple[tuple[str, str, Any], ...]] = (
     ("cluster.name", "cluster_name", str),
-    ("timing.lease_default", "lease_default_ms", duration_text),
-    ("timing.lease_max", "lease_max_ms", duration_text),
+    ("timing.lease_default", "lease_default_ms", format_duration),
+    ("timing.lease_max", "lease_max_ms", format_duration),
     ("timing.max_clock_drift", "drift_ppm", ratio_text),
 )
 """The key, the field of `Settings`, and the function that formats it."""
@@ -116,7 +116,7 @@ def _compare_settings(plan: Plan, wanted: Settings, cluster: ClusterConfig) -> N
         if attribute == "lease_max_ms" and new < min(old, cluster.longest_lease_ms):
             remedy = (
                 f"{cluster.longest_lease_member} has a lease of "
-                f"{duration_text(cluster.longest_lease_ms)}: apply the shorter leases, restart the "
+                f"{format_duration(cluster.longest_lease_ms)}: apply the shorter leases, restart the "
                 f"members with longer ones, then run `coordctl config apply` again"
             )
             plan.differences.append(Difference(key, text(new), text(old), Action.MANUAL, remedy))
@@ -160,7 +160,7 @@ def _texts(setting: Setting, *values: Any) -> Iterator[str]:
         if setting.name == "lease" and not value:
             yield "lease_default"
         else:
-            yield (duration_text if setting.kind is SettingKind.DURATION else value_text)(value)
+            yield (format_duration if setting.kind is SettingKind.DURATION else value_text)(value)
 
 
 def _compare_nodes(file: ConfigFile, cluster: ClusterConfig) -> Iterator[Difference]:

@@ -8,12 +8,12 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from coord.config.durations import format_duration
 from coord.config.load import parse, read_text
 from coord.config.schema import Config
 
 RELOADED_KEYS: Final = frozenset({"access", "security.ca", "security.cert", "security.key"})
 """A node's own settings that a reload applies. The others need a restart."""
-_UNITS_MS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000))
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,12 +30,6 @@ def read_file(path: Path) -> ConfigFile:
     config = parse(text, path)
     sections = tomllib.loads(text).get("group", [])
     return ConfigFile(path, config, {section["name"]: frozenset(section) for section in sections})
-
-
-def duration_text(ms: int) -> str:
-    """Exact, and in the largest unit that gives a whole number."""
-    unit, size = next((pair for pair in _UNITS_MS if ms and ms % pair[1] == 0), ("ms", 1))
-    return f"{ms // size}{unit}" if ms else "0s"
 
 
 def ratio_text(ppm: int) -> str:
@@ -63,7 +57,7 @@ def node_settings(config: Config, name: str) -> dict[str, str]:
         "assume_busy": timing.assumed.busy_ms,
     }
     values: dict[str, object] = {
-        **{f"timing.{key}": duration_text(ms) if ms else None for key, ms in durations.items()},
+        **{f"timing.{key}": format_duration(ms) if ms else None for key, ms in durations.items()},
         "storage.snapshot_every": config.storage.snapshot_every,
         "storage.fsync": config.storage.fsync,
         "security.insecure": security.insecure,

@@ -72,5 +72,11 @@ def _explain(words: str) -> tuple[str, str]:
 
 
 def format_duration(ms: int) -> str:
-    """The exact inverse of `parse_duration_ms`: 1500 -> "1.5s"."""
-    return f"{Decimal(ms) / 1000:f}s" if ms >= 1000 else f"{ms}ms"
+    """Exact, and in the largest unit that gives a whole number: "90s", "1500ms".
+
+    Nodes compare their settings as these texts, also between releases, so they must not change.
+    """
+    if not ms:
+        return "0s"
+    unit = next(unit for unit in ("d", "h", "m", "s", "ms") if ms % _UNITS_MS[unit] == 0)
+    return f"{ms // int(_UNITS_MS[unit])}{unit}"

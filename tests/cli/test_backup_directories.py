@@ -180,7 +180,7 @@ def test_a_restore_is_refused_if_the_old_data_allowed_longer_leases(restore):
     before = contents()
     result = restore("--move-aside")
     assert result.exit_code == 2
-    assert 'lease_max = "300s"' in " ".join(result.stderr.split())
+    assert 'lease_max = "5m"' in " ".join(result.stderr.split())
     assert contents().keys() == before.keys()
     assert not Path("data/n2").exists()
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from coord.config.diff import ClusterConfig, compare, compare_running
-from coord.config.document import duration_text, machine_settings, node_settings, read_file
-from coord.config.durations import parse_duration_ms
+from coord.config.document import machine_settings, node_settings, read_file
+from coord.config.durations import format_duration, parse_duration_ms
 from coord.config.tables import Table
 from coord.core.commands import ConfiguredGroup
 from coord.core.spec import GROUP_SETTINGS, GroupSpec
@@ -105,9 +105,9 @@ def test_nodes_that_run_with_another_value_need_a_restart(file):
     assert "restart n1, n2, one at a time" in found.remedy
 
 
-@pytest.mark.parametrize("ms", [0, 1, 1500, 60_000, 90_000, 1_234_567, 86_400_000])
-def test_durations_are_printed_exactly(ms):
-    assert parse_duration_ms(duration_text(ms)) == ms
+@pytest.mark.parametrize("text", ["0s", "1ms", "1500ms", "1m", "90s", "36h", "1d", "7d"])
+def test_durations_keep_the_form_that_nodes_compare(text):
+    assert format_duration(parse_duration_ms(text)) == text
 
 
 def test_every_key_is_compared_and_documented(file, monkeypatch):

@@ -195,7 +195,7 @@ def test_a_wrong_cluster_is_refused(load_config: Loader, old: str, new: str, mes
         ('[timing]\nlease_default = "99999d"', "must be between 100ms and ten years"),
         (
             '[timing]\nlease_default = "2m"',
-            "line 21: timing.lease_default: is above lease_max, 60s",
+            "line 21: timing.lease_default: is above lease_max, 1m",
         ),
         ('[timing]\nmax_clock_drift = "1"', "'1' is not a ratio"),
         ('[timing]\nmax_clock_drift = "11%"', "is above 10%"),
