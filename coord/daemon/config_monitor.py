@@ -20,7 +20,7 @@ from coord.config.document import (
 )
 from coord.config.load import format_finding
 from coord.errors import ConfigError, CoordError
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.configuration import cluster_config
 from coord.store.v1 import peer_pb2
 

@@ -7,7 +7,7 @@ contradicted entries. All findings use one marker file, which earlier releases o
 import asyncio
 import logging
 
-from coord.engine.port import Contradiction, RolledBack
+from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import MARKER, NO_DOWNGRADE
 from coord.errors import ConfigError, CoordError
 from coord.node.coordinator import Coordinator

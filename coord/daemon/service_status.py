@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.system import ServiceManager
 
 INTERVAL_S = 1.0

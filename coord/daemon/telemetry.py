@@ -11,7 +11,7 @@ from importlib.metadata import entry_points
 from threading import Thread
 from typing import TYPE_CHECKING, Final
 
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider

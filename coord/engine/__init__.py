@@ -1,6 +1,6 @@
 """The consensus engine: a Raft log that is replicated to every node.
 
-    port        the `Engine` interface that the node uses: read this first
+    interface   the `Engine` interface that the node uses: read this first
     raft        elections, replication and membership, around PySyncObj
     storage     the journal, the snapshot and the identity file
     transport   the TCP connections between nodes

@@ -3,7 +3,7 @@
 import logging
 
 from coord.core.ids import LogIndex
-from coord.engine.port import Entry, LogTail
+from coord.engine.interface import Entry, LogTail
 from coord.engine.raft.validation import reconcile
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore

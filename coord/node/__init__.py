@@ -1,7 +1,7 @@
 """One coord node: it feeds heartbeats and requests into the Raft log and applies the results.
 
     replica       the node's logic, with no socket, thread or clock: read this first
-    coordinator   runs the replica in an event loop; the servers use it through `port`
+    coordinator   runs the replica in an event loop; the servers use it through `interface`
     leader        what only the leader does: batch heartbeats, run the planner, propose
     heartbeats    buffers heartbeats on their way into the log
     pending       resends requests and read barriers until they are answered

@@ -18,7 +18,14 @@ from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.engine.port import STALLED_MS, Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
+from coord.engine.interface import (
+    STALLED_MS,
+    Engine,
+    EngineStatus,
+    LogTail,
+    RaftRole,
+    StateSnapshot,
+)
 from coord.errors import CoordError, Unavailable
 from coord.node.apply_monitor import ApplyMonitor, PeerProgress, fallen_behind
 from coord.node.clock_log import ClockLog
@@ -26,9 +33,9 @@ from coord.node.cluster_clock import ClusterClock
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
+from coord.node.interface import Header, MemberFacts, MemberStream
 from coord.node.leader import LeaderPhase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
-from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
@@ -96,7 +103,7 @@ class Links(Protocol):
 
 
 class Coordinator:
-    """Implements `coord.node.port.Coordinator`."""
+    """Implements `coord.node.interface.Coordinator`."""
 
     def __init__(
         self,

@@ -1,6 +1,6 @@
 """Describes the problems of a node's disk, in the same words for the log and for status."""
 
-from coord.engine.port import STALLED_MS, DiskGrade
+from coord.engine.interface import STALLED_MS, DiskGrade
 from coord.engine.settings import FREE_BYTES_MIN, FREE_INODES_MIN, RECOVERED_FACTOR
 from coord.store.v1 import peer_pb2
 

@@ -7,7 +7,7 @@ that `/standby` and DNS agree on all nodes without a log entry.
 from coord.core.ids import Handle
 from coord.core.planning.ranking import NO_REPORT, why_unfit
 from coord.core.state import State
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.node.leader import Leader
 from coord.store.v1 import peer_pb2
 

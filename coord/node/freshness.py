@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.wire.api import duration_to_proto
 
 BEHIND_ENTRIES = 200

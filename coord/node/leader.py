@@ -44,12 +44,12 @@ from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.state import FAILSAFE_LEVEL, IDENTITY_LEVEL, Group, Settings, State
-from coord.engine.port import Engine, Leadership
+from coord.engine.interface import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
+from coord.node.interface import MemberFacts
 from coord.node.pending import REQUESTS_MAX, not_leader
-from coord.node.port import MemberFacts
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import State
-from coord.engine.port import Entry
+from coord.engine.interface import Entry
 from coord.wire.commands import decode_command
 
 

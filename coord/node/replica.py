@@ -20,7 +20,7 @@ from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
 from coord.core.state import Group, Outcome, Settings, State
-from coord.engine.port import Engine, Entry, Ready, StateSnapshot
+from coord.engine.interface import Engine, Entry, Ready, StateSnapshot
 from coord.engine.settings import LOW_SPACE_SHARE
 from coord.errors import (
     BrokenInvariant,

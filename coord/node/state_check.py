@@ -20,7 +20,7 @@ from typing import Protocol
 from coord.core.ids import NodeName
 from coord.core.nodes import Roster
 from coord.core.state import State
-from coord.engine.port import Contradiction, RolledBack
+from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import BrokenInvariant, CoordError, StorageError
 from coord.node.findings import FatalFindings, find_rollback, is_fatal
 from coord.ports import Disk

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from coord.core.ids import NodeName
 from coord.core.leases import LeaseClock
 from coord.core.state import State
-from coord.engine.port import EngineStatus
+from coord.engine.interface import EngineStatus
 from coord.store.v1 import peer_pb2
 
 

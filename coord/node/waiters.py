@@ -22,7 +22,7 @@ from coord.core.events import (
 from coord.core.ids import GroupName, Handle, SessionId, SlotIndex
 from coord.core.state import Outcome, Session, State
 from coord.errors import CoordError, rejected_at
-from coord.node.port import MemberStream
+from coord.node.interface import MemberStream
 
 BROADCAST_SLOTS_MAX = 16
 """In groups with at most this many slots, every member is notified of every change of owner."""

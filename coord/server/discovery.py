@@ -11,7 +11,7 @@ from coord.core.keys import slot_for
 from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.queries import find_group
 from coord.server.rpc.auth import audit_actor
 from coord.server.rpc.cache import GroupCache

@@ -5,7 +5,7 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.nodes import Node
 from coord.net.addresses import is_wildcard, split_host_port
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 
 REPORT_AGE_MAX_MS: Final = 5_000
 """Nodes report about once a second. One that missed five reports is not suggested to clients."""

@@ -15,7 +15,7 @@ from coord.core.events import Event, GroupChanged, Moved, SlotsChanged, TakenOve
 from coord.core.ids import GroupName
 from coord.core.state import Transition
 from coord.errors import TooMuch, Unavailable
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.headers import Headers
 from coord.wire.api import duration_to_proto, transition_to_proto

@@ -11,7 +11,7 @@ from coord.errors import ConfigError
 from coord.limits.descriptors import HTTP_MAX
 from coord.limits.tcp_port import BoundedPort, open_port
 from coord.net.addresses import split_host_port
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.system import SystemClock
 from coord.web import assets
 from coord.web.admission import Admission

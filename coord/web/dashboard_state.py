@@ -12,7 +12,7 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.slo import OUTAGE_NAMES
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.web.encoding import encode_json
 from coord.wire.conditions import set_conditions
 from coord.wire.json import to_json_dict

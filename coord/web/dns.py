@@ -16,7 +16,7 @@ from coord.limits.scheduler import LoopShare
 from coord.limits.tcp_port import BoundedPort, open_port
 from coord.net.addresses import split_address
 from coord.net.sockets import bind_all, resolve
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.system import SystemClock
 from coord.web.dns_records import QUERY_BYTES_MAX, DnsResponder
 

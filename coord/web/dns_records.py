@@ -32,7 +32,7 @@ from coord.core.ids import GroupName
 from coord.core.state import Group, Session, State
 from coord.net.addresses import split_host_port
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.web.probes import check_standby, owners_of
 
 ZONE: Final = dns.name.from_text("coord.internal.")

@@ -22,7 +22,7 @@ from coord.api.v1 import admin_pb2
 from coord.core.events import Answered, Event, Moved, Passed, Renewed, TakenOver
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.web.admission import Admission
 from coord.web.dashboard_state import DashboardState
 from coord.web.json_api import Call

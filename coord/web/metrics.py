@@ -32,12 +32,12 @@ from coord.core.planning.failsafe_status import is_waiting
 from coord.core.replication import Replication, SyncMode
 from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.state import Cause, Group, State, Transition
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
 from coord.node.cluster_clock import clock_offset_ms
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.web.build_queue import BuildQueue
 from coord.web.json_api import Call
 from coord.wire.conditions import Condition, can_take_over

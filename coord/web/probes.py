@@ -14,7 +14,7 @@ from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

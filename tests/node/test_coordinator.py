@@ -14,7 +14,7 @@ from coord.core import commands as c
 from coord.core.nodes import initial_roster
 from coord.core.planning.ranking import NO_REPORT, Probe, Report
 from coord.core.state import Opening
-from coord.engine.port import Ready
+from coord.engine.interface import Ready
 from coord.errors import (
     Conflict,
     InvalidArgument,
@@ -27,8 +27,8 @@ from coord.node import coordinator as module
 from coord.node import state_check
 from coord.node.batch_window import CONCURRENT_MIN
 from coord.node.coordinator import BARRIER_BIT, Coordinator, Wakeup
+from coord.node.interface import Header
 from coord.node.pending import RESEND_MS
-from coord.node.port import Header
 from coord.store.v1.peer_pb2 import Envelope, NodeReport, Raft
 from coord.wire.commands import encode_command
 from coord.wire.states import decode_state

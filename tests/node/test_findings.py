@@ -8,7 +8,7 @@ import pytest
 
 from coord.core.nodes import initial_roster
 from coord.daemon.quarantine import check_quarantine, run_until_finding
-from coord.engine.port import Contradiction, RolledBack
+from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import ConfigError
 from coord.node.findings import NAME, FatalFindings, find_rollback
 from coord.node.state_check import StateCheck, StateDiverged

@@ -13,12 +13,12 @@ from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
 from coord.core.planning.planner import REPORT_DELAY_MS
 from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
 from coord.core.state import FAILSAFE_LEVEL, Cause, Group, GroupSpec, State
-from coord.engine.port import PeerStatus
+from coord.engine.interface import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
 from coord.node.cluster_clock import ClusterClock
+from coord.node.interface import MemberFacts
 from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, LeaderPhase
-from coord.node.port import MemberFacts
 from coord.store.v1.peer_pb2 import Beats, Held
 from coord.wire.commands import encode_command
 from tests.support.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine

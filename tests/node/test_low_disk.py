@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from coord.engine.port import DiskGrade
+from coord.engine.interface import DiskGrade
 from coord.node import replica
 from coord.node.disk_warnings import disk_warnings
 from coord.node.health_log import REPEAT_S, HealthLog

@@ -11,7 +11,7 @@ from coord.core.nodes import FEATURE_LEVEL, initial_roster
 from coord.core.nodes import Node as Peer
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening, State
-from coord.engine.port import Entry, StateSnapshot
+from coord.engine.interface import Entry, StateSnapshot
 from coord.errors import (
     BrokenInvariant,
     ConfigError,

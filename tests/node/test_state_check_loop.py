@@ -8,7 +8,7 @@ import pytest
 
 from coord.core.state import State
 from coord.daemon import quarantine
-from coord.engine.port import Contradiction, RolledBack
+from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import ConfigError
 from coord.node import findings
 from coord.node.state_check import (

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from coord.core.ids import NodeName
-from coord.engine.port import Entry, RaftRole
+from coord.engine.interface import Entry, RaftRole
 from coord.engine.raft.validation import LogMatch
 from coord.engine.storage.snapshot import Snapshot
 

@@ -3,7 +3,7 @@
 from math import inf
 from statistics import median_low
 
-from coord.engine.port import DiskGrade
+from coord.engine.interface import DiskGrade
 from coord.engine.settings import FREE_INODES_MIN, RECOVERED_FACTOR, EngineSettings
 from coord.ports import Clock, Disk
 

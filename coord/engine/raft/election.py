@@ -29,7 +29,7 @@ from collections.abc import Callable
 from math import inf
 
 from coord.core.ids import NodeName
-from coord.engine.port import majority
+from coord.engine.interface import majority
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.membership import Membership

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from math import inf
 
 from coord.core.ids import NodeName
-from coord.engine.port import DiskGrade
+from coord.engine.interface import DiskGrade
 from coord.engine.raft.disk_health import SPACE_CHECK_S, DiskHealth
 from coord.engine.raft.replication import Replicator
 from coord.engine.settings import EngineSettings

@@ -11,7 +11,7 @@ from typing import Any
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import (
+from coord.engine.interface import (
     Contradiction,
     EngineStatus,
     PeerStatus,

@@ -16,7 +16,7 @@ from math import inf
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import (
+from coord.engine.interface import (
     DiskGrade,
     EngineStatus,
     Leadership,
@@ -66,7 +66,7 @@ current = _CurrentEngine()
 
 
 class Stepper(ABC):
-    """Implements `coord.engine.port.Engine`. A subclass supplies the Raft core."""
+    """Implements `coord.engine.interface.Engine`. A subclass supplies the Raft core."""
 
     def __init__(
         self,

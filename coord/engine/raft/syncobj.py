@@ -2,7 +2,7 @@
 
 `SyncObj` subclasses the library's class to implement `RaftCore`. It keeps the election, the timing
 of appends and the commit rule, and disables or replaces the rest. `SyncObjEngine` is the complete
-`coord.engine.port.Engine` built on it. D-numbers refer to the defects listed in
+`coord.engine.interface.Engine` built on it. D-numbers refer to the defects listed in
 docs/development/raft.md.
 """
 
@@ -19,7 +19,7 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import Contradiction, Entry, RaftRole
+from coord.engine.interface import Contradiction, Entry, RaftRole
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper, current
 from coord.engine.raft.validation import CONTRADICTION_REMEDY, LogMatch
@@ -369,7 +369,7 @@ def check_library(file: str, subclass: type, base: type) -> None:
 
 
 class SyncObjEngine(Stepper):
-    """Implements `coord.engine.port.Engine`."""
+    """Implements `coord.engine.interface.Engine`."""
 
     def __init__(
         self,

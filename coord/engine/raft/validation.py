@@ -7,7 +7,7 @@ listed in docs/development/raft.md.
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from coord.engine.port import Contradiction, RolledBack
+from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import StorageError

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from coord.api.v1 import admin_pb2
 from coord.errors import Unavailable
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.node.replay import replay
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers

@@ -17,7 +17,7 @@ from coord.core.ids import NodeName
 from coord.core.spec import LEASE_MIN_MS, LONGEST_MS
 from coord.core.state import CONFIGURE_LEVEL, Settings
 from coord.errors import Conflict, InvalidArgument
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import AdminCall

@@ -21,7 +21,7 @@ from coord.errors import (
     Rejected,
     after_change,
 )
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.ports import RandomSource
 from coord.server.admin.switchover import run_switchover
 from coord.wire.api import duration_to_proto, timestamp_to_proto

@@ -8,7 +8,7 @@ from coord.core.planning.failsafe_status import (
     successor_state,
 )
 from coord.core.state import Group
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.wire.api import duration_to_proto
 
 STALE = FailsafeStatus(Readiness.UNKNOWN, "its last primary may be continuing without the nodes")

@@ -32,7 +32,7 @@ from coord.errors import (
     settles_request,
 )
 from coord.net.addresses import WILDCARD_REMEDY, is_wildcard, split_host_port, validate_address
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import AdminCall

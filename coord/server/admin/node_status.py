@@ -9,7 +9,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
 from coord.node.cluster_clock import clock_offset_ms
 from coord.node.disk_warnings import disk_warnings
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.node.state_check import divergences, explain
 from coord.server.admin.certificates import expiry_to_proto
 from coord.store.v1 import peer_pb2

@@ -24,7 +24,7 @@ from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
 from coord.server.admin.submit import CommandSubmitter

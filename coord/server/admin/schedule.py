@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import DropAppointment, PutAppointment
 from coord.core.state import Outcome
 from coord.errors import NotFound
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.admin.drills import check_kind
 from coord.server.admin.queries import find_group
 from coord.server.admin.scheduler import Scheduler

@@ -11,7 +11,7 @@ from coord.core.ids import NO_SESSION, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
 from coord.core.state import State
 from coord.errors import CoordError, OutcomeUnknown, rejected_at
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 
 
 async def run_switchover(

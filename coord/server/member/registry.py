@@ -5,7 +5,7 @@ from typing import Final
 
 from coord.core.ids import SessionId
 from coord.errors import InvalidArgument, TooMuch
-from coord.node.port import Coordinator, MemberStream
+from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.ownership import owned_session, required_identity
 from coord.wire.api import SESSION_ID_BYTES
 

@@ -12,7 +12,7 @@ from typing import Final
 from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName, Handle, SlotIndex
 from coord.core.state import Group, Session, Slot, State
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.member import failsafe
 from coord.wire.api import duration_to_proto, slot_to_proto
 

@@ -26,7 +26,7 @@ from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.apply_monitor import fallen_behind
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error

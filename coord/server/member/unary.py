@@ -20,7 +20,7 @@ from coord.errors import (
     Unavailable,
     cause_text,
 )
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.member import outbox
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.ownership import required_identity

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.core.events import Event, Renewed
 from coord.core.ids import SessionId
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 

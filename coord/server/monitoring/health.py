@@ -14,7 +14,7 @@ from typing import Any, Final
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.errors import NotFound
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.rpc.context import Context
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files

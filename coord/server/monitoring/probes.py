@@ -21,7 +21,7 @@ from coord.core.ids import GroupName, Handle
 from coord.core.planning.ranking import Probe
 from coord.core.state import Session
 from coord.net.addresses import validate_address
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 
 log = logging.getLogger("coord.server.prober")
 

@@ -5,7 +5,7 @@ import logging
 
 from coord.errors import Unavailable
 from coord.node.apply_monitor import CHECK_MS, fallen_behind
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.member.service import MemberService
 from coord.server.rpc.interceptor import Interceptor
 

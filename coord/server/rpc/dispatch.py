@@ -25,7 +25,7 @@ from coord.errors import (
     cause_text,
 )
 from coord.node.freshness import measure_freshness
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
 from coord.server.rpc.cache import ReplyCache

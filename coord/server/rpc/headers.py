@@ -6,7 +6,7 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.events import Event
-from coord.node.port import Coordinator, Header
+from coord.node.interface import Coordinator, Header
 from coord.server.node_list import build_node_list
 
 REFRESH_S: Final = 0.5

@@ -26,7 +26,7 @@ from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
 from coord.node.apply_monitor import fallen_behind
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.ports import RandomSource
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import Handle, SessionId
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.ports import Clock
 
 RENEWALS_PER_LEASE: Final = 12

@@ -14,7 +14,7 @@ from google.rpc import error_details_pb2, status_pb2
 
 from coord.core.ids import NodeName
 from coord.errors import CoordError, Unavailable
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.node_list import REPORT_AGE_MAX_MS
 from coord.server.rpc.context import Context
 

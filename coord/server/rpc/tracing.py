@@ -14,7 +14,7 @@ from opentelemetry.trace import StatusCode as SpanStatusCode
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import GroupName, SlotIndex
 from coord.core.state import Transition
-from coord.node.port import Coordinator
+from coord.node.interface import Coordinator
 from coord.server.rpc.context import Context
 from coord.server.rpc.interceptor import Serve
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from coord.core.commands import SetHeirs, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.state import GRANT_RULES_LEVEL, Cause, Group, Session, Slot, State
-from coord.engine.port import Entry
+from coord.engine.interface import Entry
 from coord.sim.env.clock import MS, World
 from coord.wire.commands import decode_command
 

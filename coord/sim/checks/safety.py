@@ -19,7 +19,7 @@ from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, Sl
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
-from coord.engine.port import Entry
+from coord.engine.interface import Entry
 from coord.engine.raft.validation import entry_at
 from coord.sim.checks.elections import ElectionChecker
 from coord.sim.checks.failsafe import FailsafeChecker

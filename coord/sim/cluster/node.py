@@ -10,7 +10,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
 from coord.daemon import quarantine
-from coord.engine.port import Entry, Ready, RolledBack, StateSnapshot
+from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import ConfigError, CoordError, StorageError

@@ -12,7 +12,7 @@ from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, error_from_name
-from coord.node.port import Coordinator, MemberStream
+from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto

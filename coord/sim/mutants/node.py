@@ -8,7 +8,7 @@ from coord.core import leases
 from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
-from coord.engine.port import Leadership
+from coord.engine.interface import Leadership
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.nodes import Node
-from coord.engine.port import Contradiction, RaftRole
+from coord.engine.interface import Contradiction, RaftRole
 from coord.engine.raft import validation
 from coord.engine.raft.election import Elections
 from coord.engine.raft.replication import Replicator

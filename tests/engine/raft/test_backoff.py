@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.engine.raft.backoff import DELAY_WINDOW_S
 from tests.support.engine.cluster import Cluster
 

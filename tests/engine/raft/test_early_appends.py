@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.core.nodes import Node
-from coord.engine.port import Ready
+from coord.engine.interface import Ready
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
 from coord.sim.env.disk import PowerLoss

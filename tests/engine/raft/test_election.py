@@ -1,7 +1,7 @@
 """PreVote and leader stickiness."""
 
 from coord.core.ids import NodeName
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.engine.raft.election import Elections, PreVote
 from coord.store.v1.peer_pb2 import Append, TimeoutNow, VoteReply, VoteRequest
 from tests.support.engine.cluster import Cluster

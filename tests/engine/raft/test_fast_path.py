@@ -1,7 +1,7 @@
 """Heartbeats that change nothing are answered at once; all other messages wait for a step."""
 
 from coord.core.ids import NodeName
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.store.v1 import peer_pb2
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.single_engine import SingleEngine

@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from coord.engine.port import DiskGrade, RaftRole
+from coord.engine.interface import DiskGrade, RaftRole
 from coord.engine.raft.handover import Handover
 from coord.engine.raft.stepper import Stepper
 from coord.engine.settings import EngineSettings

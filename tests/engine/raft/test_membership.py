@@ -6,7 +6,7 @@ import pytest
 
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import Membership
 from coord.engine.raft.syncobj import SyncObj

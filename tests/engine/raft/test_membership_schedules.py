@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.errors import Conflict, Unavailable
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.faults import FaultInjector

@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.commands import SetNodes
 from coord.core.nodes import Node, initial_roster
-from coord.engine.port import Entry, Leadership, PeerStatus, RaftRole, StateSnapshot
+from coord.engine.interface import Entry, Leadership, PeerStatus, RaftRole, StateSnapshot
 from coord.engine.raft import progress, sending, snapshot_transfer, stepper, syncobj
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from coord.core.nodes import Node
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.store.v1.command_pb2 import Command
 from coord.store.v1.peer_pb2 import AppendReply, SnapshotChunk
 from tests.support.engine.cluster import SETTINGS, Bottleneck, Cluster

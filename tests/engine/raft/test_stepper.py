@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.commands import Renew
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import StateSnapshot
+from coord.engine.interface import StateSnapshot
 from coord.engine.raft import stepper
 from coord.engine.raft.progress import IN_FLIGHT_BYTES, FollowerProgress
 from coord.engine.settings import EngineSettings

@@ -2,7 +2,7 @@
 safeguard."""
 
 from coord.core.ids import NodeName
-from coord.engine.port import RaftRole
+from coord.engine.interface import RaftRole
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.election import Elections
 from coord.engine.raft.replication import Replicator

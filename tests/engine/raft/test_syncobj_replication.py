@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import RaftRole, StateSnapshot
+from coord.engine.interface import RaftRole, StateSnapshot
 from coord.engine.raft import snapshot_transfer as transfer
 from coord.engine.raft import stepper, validation
 from coord.engine.raft.replication import Replicator

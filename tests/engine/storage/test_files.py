@@ -10,7 +10,7 @@ import pytest
 
 from coord.core.state import State
 from coord.engine import bootstrap
-from coord.engine.port import Entry, LogTail
+from coord.engine.interface import Entry, LogTail
 from coord.engine.storage import identity, snapshot
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from coord.daemon.quarantine import check_quarantine, has_diverged_state, store_finding
-from coord.engine.port import Contradiction
+from coord.engine.interface import Contradiction
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage import sync_record
 from coord.engine.storage.journal import Journal

@@ -9,7 +9,7 @@ import grpc
 from coord.api.v1 import admin_pb2
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import NodeRole
-from coord.engine.port import EngineStatus, PeerStatus
+from coord.engine.interface import EngineStatus, PeerStatus
 from coord.store.v1 import peer_pb2
 from tests.support.server.members import refusal
 from tests.support.server.one_node import OneNode

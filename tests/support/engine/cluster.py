@@ -8,7 +8,7 @@ from hashlib import sha256
 from coord.core.commands import SetNodes
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import EngineStatus, RaftRole, Ready, StateSnapshot
+from coord.engine.interface import EngineStatus, RaftRole, Ready, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, Unavailable

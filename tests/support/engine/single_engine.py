@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord.core.ids import NodeName
-from coord.engine.port import RaftRole, Ready
+from coord.engine.interface import RaftRole, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.sim.env.disk import MemoryDisk

@@ -9,7 +9,7 @@ from coord.core.events import Answered, Event, Renewed
 from coord.core.ids import GroupName, Handle, MemberId, NodeName, SessionId
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
-from coord.engine.port import StateSnapshot
+from coord.engine.interface import StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.leader import LeaderPhase

@@ -6,7 +6,7 @@ from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
 from coord.core.fsm.machine import apply
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
-from coord.engine.port import EngineStatus, Leadership, PeerStatus, RaftRole, Ready
+from coord.engine.interface import EngineStatus, Leadership, PeerStatus, RaftRole, Ready
 from coord.wire.commands import decode_command
 
 SETTINGS = Settings(cluster_id="c", lease_default_ms=2000, drift_ppm=0)

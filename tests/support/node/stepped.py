@@ -1,7 +1,7 @@
 """One replica on a scripted engine, which a test advances step by step."""
 
 from coord.core import commands as c
-from coord.engine.port import Entry, Ready, StateSnapshot
+from coord.engine.interface import Entry, Ready, StateSnapshot
 from coord.node.leader import LeaderPhase
 from coord.node.replica import Replica
 from coord.store.v1.peer_pb2 import Envelope, Talk

@@ -37,12 +37,12 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as MemberReport
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Outcome, Settings, State
-from coord.engine.port import EngineStatus, LogTail, PeerStatus, RaftRole
+from coord.engine.interface import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX
-from coord.node.port import Header, MemberFacts, MemberStream, Report
+from coord.node.interface import Header, MemberFacts, MemberStream, Report
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 

@@ -11,9 +11,9 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.events import Event
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, NodeName, SessionId, Term
 from coord.core.state import Group, GroupSpec, Member, Session, Slot, State
-from coord.engine.port import EngineStatus, RaftRole
+from coord.engine.interface import EngineStatus, RaftRole
 from coord.errors import NotFound, Unavailable
-from coord.node.port import Header, MemberFacts
+from coord.node.interface import Header, MemberFacts
 from coord.store.v1 import peer_pb2
 
 NODES = (NodeName("n1"), NodeName("n2"), NodeName("n3"))

@@ -16,7 +16,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
-from coord.engine.port import EngineStatus, LogTail
+from coord.engine.interface import EngineStatus, LogTail
 from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
 from coord.store.v1 import peer_pb2
