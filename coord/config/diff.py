@@ -116,8 +116,8 @@ def _compare_settings(plan: Plan, wanted: Settings, cluster: ClusterConfig) -> N
         if attribute == "lease_max_ms" and new < min(old, cluster.longest_lease_ms):
             remedy = (
                 f"{cluster.longest_lease_member} has a lease of "
-                f"{format_duration(cluster.longest_lease_ms)}: apply the shorter leases, restart the "
-                f"members with longer ones, then run `coordctl config apply` again"
+                f"{format_duration(cluster.longest_lease_ms)}: apply the shorter leases, restart "
+                f"the members with longer ones, then run `coordctl config apply` again"
             )
             plan.differences.append(Difference(key, text(new), text(old), Action.MANUAL, remedy))
         else:
