@@ -10,7 +10,8 @@ from typing import Self, TypeVar
 import grpc.aio
 from google.protobuf.message import Message
 
-from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
+from coord.api.v1 import discovery_pb2
+from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.records import (
     Change,
     MemberStatus,
@@ -191,7 +192,7 @@ class Client:
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
         """Yields one node's changes. Raises CoordError, or TimeoutError if it goes silent."""
         channel = self._pool.channel(endpoint)
-        stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+        stub = DiscoveryServiceStub(channel)
         call = stub.Watch(request, metadata=self._pool.metadata(endpoint))
         self._pool.keep_open(channel)
         timeout_s: float | None = silence_s
@@ -227,23 +228,18 @@ class Client:
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
                 raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(pool.channel(endpoint))
             metadata = pool.metadata(endpoint)
             timeout_s = pool.attempt_timeout_s(
                 self._timeout_ms / 1000, min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000
             )
             try:
-                reply = await getattr(stub, method)(request, timeout=timeout_s, metadata=metadata)
-                if method == "ListMembers":
-                    reply.header.ClearField("node")  # The leader, not the node at `endpoint`.
-                pool.note_response(endpoint, reply.header)
-            except grpc.aio.AioRpcError as rpc_error:
-                errors[endpoint] = pool.note_failure(endpoint, rpc_error)
-            except Unavailable as foreign:
-                errors[endpoint] = foreign
+                response: Response = await pool.call(
+                    endpoint, DiscoveryServiceStub, method, request, timeout_s
+                )
+            except CoordError as error:
+                errors[endpoint] = error
             else:
                 pool.endpoints.mark_healthy(endpoint)
-                response: Response = reply
                 return response
             if not await self._can_retry(errors[endpoint], metadata):
                 raise errors[endpoint]

@@ -8,11 +8,10 @@ shows that the process is alive. It appears as a drop in `silent_for` under one 
 import re
 from dataclasses import dataclass
 
-import grpc.aio
-
-from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
-from coord.client.transport.stream import StreamFactory
-from coord.errors import AlreadyExists
+from coord.api.v1 import discovery_pb2
+from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
+from coord.client.transport.pool import ChannelPool
+from coord.errors import AlreadyExists, CoordError
 
 RETRY_MIN_MS, RETRY_MAX_MS = 100, 1_000
 """The limits of the gap between attempts to join, which is a twelfth of the lease."""
@@ -32,17 +31,15 @@ class Observation:
     lease_ms: int
 
 
-async def observe(pool: StreamFactory, group: str, member: str) -> Observation | None:
+async def observe(pool: ChannelPool, group: str, member: str) -> Observation | None:
     """Returns None if the member has no session, or if the node does not answer."""
     endpoint, _ = pool.endpoints.pick(pool.clock.member_ms())
-    stub = discovery_pb2_grpc.DiscoveryServiceStub(pool.channel(endpoint))
+    request = discovery_pb2.ListMembersRequest(group=group)
     try:
-        response = await stub.ListMembers(
-            discovery_pb2.ListMembersRequest(group=group),
-            timeout=READ_TIMEOUT_S,
-            metadata=pool.metadata(endpoint),
+        response = await pool.call(
+            endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
         )
-    except grpc.aio.AioRpcError:
+    except CoordError:
         pool.endpoints.mark_failed(endpoint, pool.clock.member_ms())
         return None
     for listed in response.members:

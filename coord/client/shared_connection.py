@@ -167,6 +167,9 @@ class _MemberPool(StreamFactory):
     def _start_survey(self) -> asyncio.Task[None]:
         return self._shared._start_survey()
 
+    async def call(self, *args: Any, **options: Any) -> Any:
+        return await self._shared.call(*args, **options)
+
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)
 

@@ -12,7 +12,13 @@ import pytest
 from hyperframe.frame import DataFrame, PingFrame
 
 import coord
-from coord.client.transport.channel import dial, endpoints_or_default, error_of, metadata_for
+from coord.client.transport.channel import (
+    OPTIONS,
+    endpoints_or_default,
+    error_of,
+    metadata_for,
+    open_channel,
+)
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
 from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
@@ -52,7 +58,7 @@ async def test_a_write_without_a_reply_has_an_unknown_outcome() -> None:
     empty = grpc.aio.Metadata()
     cut = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, empty, empty, "Socket closed")
     assert isinstance(error_of(cut, changing=True), OutcomeUnknown)
-    async with dial("127.0.0.1:1") as channel:
+    async with open_channel("127.0.0.1:1", None, OPTIONS) as channel:
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await channel.unary_unary("/test.Service/Open")(b"")
     assert isinstance(error_of(refused.value, changing=True), Unavailable)
@@ -66,7 +72,7 @@ async def test_a_plain_text_call_to_a_tls_node_suggests_tls(tmp_path: Path) -> N
     port = server.add_secure_port("127.0.0.1:0", credentials)
     await server.start()
     try:
-        async with dial(f"127.0.0.1:{port}") as channel:
+        async with open_channel(f"127.0.0.1:{port}", None, OPTIONS) as channel:
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await channel.unary_unary("/test.Service/Open")(b"")
         assert "pass tls=" in str(error_of(refused.value))
@@ -92,7 +98,7 @@ async def test_the_client_sends_its_certificate_and_token(tmp_path: Path) -> Non
     await server.start()
     try:
         tls = coord.Tls(ca=ca, cert=client_cert, key=client_key)
-        async with dial(f"127.0.0.1:{port}", tls) as channel:
+        async with open_channel(f"127.0.0.1:{port}", tls.credentials(), OPTIONS) as channel:
             reply = await channel.unary_unary("/test.Service/Who")(
                 b"", metadata=metadata_for("secret")
             )
@@ -177,7 +183,10 @@ async def test_a_slow_tls_handshake_succeeds(tmp_path):
     port = node.add_secure_port("127.0.0.1:0", credentials)
     await node.start()
     try:
-        async with slow_proxy(port) as endpoint, dial(endpoint, coord.Tls(ca=ca)) as channel:
+        async with (
+            slow_proxy(port) as endpoint,
+            open_channel(endpoint, coord.Tls(ca=ca).credentials(), OPTIONS) as channel,
+        ):
             await asyncio.wait_for(channel.channel_ready(), TIMEOUT_S)
     finally:
         await node.stop(None)

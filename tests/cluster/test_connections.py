@@ -54,7 +54,7 @@ async def test_many_channels_of_one_process_use_several_connections(tmp_path, mo
     async with LocalCluster(tmp_path, nodes=1) as cluster:
         node = cluster.nodes["n1"]
         before = open_descriptors(node)
-        channels = [channel.dial(node.api) for _ in range(20)]
+        channels = [channel.open_channel(node.api, None, channel.OPTIONS) for _ in range(20)]
         for one in channels:
             await admin_pb2_grpc.AdminServiceStub(one).GetStatus(admin_pb2.GetStatusRequest())
         assert 8 <= open_descriptors(node) - before <= 12

@@ -9,7 +9,7 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.transport.channel import dial
+from coord.client.transport.channel import OPTIONS, open_channel
 from coord.daemon.local import LOOPBACK, LocalCluster
 from coord.system import SystemRandomSource
 from tests.support.client.fake_cluster import FakeCluster
@@ -81,7 +81,7 @@ async def test_an_isolated_node_says_that_it_waits_and_ends_its_used_streams_onc
     async with (
         LocalCluster(tmp_path, settings=SETTINGS) as cluster,
         asyncio.timeout(60),
-        dial(cluster.nodes["n1"].api) as channel,
+        open_channel(cluster.nodes["n1"].api, None, OPTIONS) as channel,
     ):
         spare = member_pb2_grpc.MemberServiceStub(channel).Session()
         call = member_pb2_grpc.MemberServiceStub(channel).Session()

@@ -9,13 +9,12 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
-import grpc.aio
-
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Record
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
-from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.api.v1 import member_pb2
+from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client
 from coord.client.transport.channel import OPTIONS
 from coord.client.transport.pool import ChannelPool
@@ -186,24 +185,18 @@ class SyncState:
         while (now := self._clock.member_ms()) < deadline_ms:
             endpoint, wait_ms = nodes.endpoints.pick(now)
             await asyncio.sleep(wait_ms / 1000)
-            stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
-            metadata = nodes.metadata(endpoint)
             timeout_s = nodes.attempt_timeout_s(TIMEOUT_MS / 1000, RPC_TIMEOUT_S)
             try:
-                response = await stub.Heirs(request, timeout=timeout_s, metadata=metadata)
-                nodes.note_response(endpoint, response.header)
-            except Unavailable as foreign:
-                last_error = str(foreign)
-                nodes.endpoints.mark_failed(endpoint, self._clock.member_ms())
-                continue
-            except grpc.aio.AioRpcError as failure:
-                error = nodes.note_failure(endpoint, failure, changing=changing)
+                response = await nodes.call(
+                    endpoint, MemberServiceStub, "Heirs", request, timeout_s, changing=changing
+                )
+            except CoordError as error:
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
                 last_error = f"{endpoint}: {cause_text(error)}"
                 if not isinstance(error, Unavailable | OutcomeUnknown | TooMuch):
                     # A Conflict always comes from the log, but older nodes do not mark it.
                     if not in_doubt or settles_request(error) or isinstance(error, Conflict):
-                        raise error from None
+                        raise
                     break
                 nodes.endpoints.mark_failed(endpoint, self._clock.member_ms())
                 continue

@@ -5,15 +5,14 @@ import logging
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-import grpc.aio
-
 from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
-from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.api.v1 import member_pb2
+from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.transport.channel import Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool
-from coord.errors import Unavailable
+from coord.errors import CoordError
 from coord.system import SystemClock, SystemRandomSource
 
 log = logging.getLogger("coord.agent.reports")
@@ -139,23 +138,19 @@ class Reporter:
         self, endpoint: str, request: member_pb2.WitnessRequest, pause_s: float
     ) -> bool | None:
         """Returns None, after a pause, if the call failed."""
-        nodes = self._nodes
-        channel = nodes.channel(endpoint)
-        stub = member_pb2_grpc.MemberServiceStub(channel)
         try:
-            response = await stub.Witness(
-                request, timeout=RPC_TIMEOUT_S, metadata=nodes.metadata(endpoint)
+            response = await self._nodes.call(
+                endpoint,
+                MemberServiceStub,
+                "Witness",
+                request,
+                RPC_TIMEOUT_S,
+                reconnect_on_timeout=True,  # An idle connection may have been dropped.
             )
-            nodes.note_response(endpoint, response.header)
-        except grpc.aio.AioRpcError as rpc_error:
-            error = nodes.note_failure(endpoint, rpc_error)
-            if rpc_error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                nodes.discard(endpoint, channel)  # It may have been dropped while it was idle.
-        except Unavailable as foreign:
-            error = foreign
+        except CoordError as error:
+            log.debug("%s did not accept an exit report: %s", endpoint, error)
         else:
             return bool(response.ended)
-        log.debug("%s did not accept an exit report: %s", endpoint, error)
         await asyncio.sleep(pause_s)
         return None
 

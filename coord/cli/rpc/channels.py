@@ -1,12 +1,11 @@
 """gRPC channels to the nodes, connected concurrently and used in the order they become ready."""
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 
-from coord.client.transport.causes import DNS_FAILURE, connection_cause
+from coord.client.transport.causes import ConnectFailure, connection_cause, last_error
 from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     NEW_CONNECTION,
@@ -103,17 +102,15 @@ def describe_connection_error(details: str, *, tls: bool) -> str:
         if tls
         else "connection closed: if the node uses TLS, add --ca, --cert and --key"
     )
-    for pattern, message in (
-        (r"connection refused", "connection refused"),
-        (r"wrong_version_number", "the node does not use TLS: omit --ca, --cert and --key"),
-        (
-            r"certificate_verify_failed|certificate verify failed",
-            "TLS handshake failed: the node's certificate could not be verified with --ca",
+    wording = {
+        ConnectFailure.REFUSED: "connection refused",
+        ConnectFailure.NODE_WITHOUT_TLS: "the node does not use TLS: omit --ca, --cert and --key",
+        ConnectFailure.NODE_NOT_TRUSTED: (
+            "TLS handshake failed: the node's certificate could not be verified with --ca"
         ),
-        (r"socket closed|connection reset|broken pipe", closed_by_peer),
-        (DNS_FAILURE.pattern, "DNS lookup failed: no such host"),
-        (r"no route to host|network is unreachable", "no route to host"),
-    ):
-        if re.search(pattern, details, re.IGNORECASE):
-            return message
-    return connection_cause(details) or details.rpartition("last error: ")[2] or "no connection"
+        ConnectFailure.CLOSED: closed_by_peer,
+        ConnectFailure.DNS: "DNS lookup failed: no such host",
+        ConnectFailure.NO_ROUTE: "no route to host",
+    }
+    cause = connection_cause(details, wording) or connection_cause(details)
+    return cause or last_error(details) or "no connection"

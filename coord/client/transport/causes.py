@@ -1,46 +1,80 @@
-"""Explains gRPC's connection errors: was it TLS, DNS or a proxy?"""
+"""Explains gRPC's connection errors: was it TLS, DNS or a proxy?
+
+gRPC reports the cause only as text. No other module reads that text.
+"""
 
 import os
 import re
+from collections.abc import Mapping
+from enum import Enum
 
 PROXY_VARIABLE = "grpc_proxy"
 IGNORED_PROXY_VARIABLES = ("https_proxy", "http_proxy")
 """gRPC would obey these too, but they are usually set for package downloads."""
 
-DNS_FAILURE = re.compile(
-    r"dns resolution failed|errors resolving|domain name not found|name or service not known"
-    r"|address lookup failed",
-    re.IGNORECASE,
-)
-_CAUSES = (
-    (
-        r"wrong_version_number",
-        "TLS handshake failed: the node does not use TLS, so remove the TLS settings",
+
+class ConnectFailure(Enum):
+    """Why a connection failed, with the pattern in gRPC's error details. Several may match."""
+
+    DNS = (
+        r"dns resolution failed|errors resolving|domain name not found|name or service not known"
+        r"|address lookup failed"
+    )
+    REFUSED = r"connection refused"
+    NO_ROUTE = r"no route to host|network is unreachable"
+    CLOSED = r"failed to connect.*(socket closed|connection reset|broken pipe|end of tcp stream)"
+    NODE_WITHOUT_TLS = r"wrong_version_number"
+    WRONG_HOST_NAME = r"not in peer certificate|hostname verification"
+    NODE_NOT_TRUSTED = r"certificate.verify.failed"
+    CLIENT_NOT_TRUSTED = r"alert.(certificate|bad.certificate|unknown.ca)"
+    HANDSHAKE = r"ssl_error|tsi_|(ssl|tls) handshake"
+    TLS_SETUP = r"failed to create secur|empty address list"
+
+    def matches(self, details: str) -> bool:
+        return re.search(self.value, details, re.IGNORECASE) is not None
+
+
+SDK_WORDING = {
+    ConnectFailure.DNS: "DNS lookup failed: check the host name",
+    ConnectFailure.NODE_WITHOUT_TLS: (
+        "TLS handshake failed: the node does not use TLS, so remove the TLS settings"
     ),
-    (
-        r"not in peer certificate|hostname verification",
-        "TLS handshake failed: the node's certificate is not issued for this host name or address",
+    ConnectFailure.WRONG_HOST_NAME: (
+        "TLS handshake failed: the node's certificate is not issued for this host name or address"
     ),
-    (
-        r"certificate.verify.failed",
+    ConnectFailure.NODE_NOT_TRUSTED: (
         "TLS handshake failed: the node's certificate has expired or is not signed by the "
-        "configured CA",
+        "configured CA"
     ),
-    (
-        r"alert.(certificate|bad.certificate|unknown.ca)",
-        "TLS handshake failed: the node rejected the client certificate",
+    ConnectFailure.CLIENT_NOT_TRUSTED: (
+        "TLS handshake failed: the node rejected the client certificate"
     ),
-    (r"ssl_error|tsi_|(ssl|tls) handshake", "TLS handshake failed"),
-    (
-        r"failed to create secur|empty address list",
-        "TLS cannot be set up: check that the CA, certificate and key are matching PEM files",
+    ConnectFailure.HANDSHAKE: "TLS handshake failed",
+    ConnectFailure.TLS_SETUP: (
+        "TLS cannot be set up: check that the CA, certificate and key are matching PEM files"
     ),
-    (
-        r"failed to connect.*(socket closed|connection reset|broken pipe|end of tcp stream)",
+    ConnectFailure.CLOSED: (
         "the node closed the connection: if the nodes use TLS, pass tls=coord.Tls(ca=..., "
-        "cert=..., key=...), with a certificate that is signed by their CA and has not expired",
+        "cert=..., key=...), with a certificate that is signed by their CA and has not expired"
     ),
-)
+}
+"""Only the failures that point to a wrong setting. The SDK logs these, but not a stopped node."""
+
+
+def connection_cause(details: str, wording: Mapping[ConnectFailure, str] = SDK_WORDING) -> str:
+    """The text of the first failure in `wording` that gRPC's error details indicate, or an empty
+    string."""
+    return next((text for failure, text in wording.items() if failure.matches(details)), "")
+
+
+def was_never_sent(details: str) -> bool:
+    """Whether there was no connection, so that the request cannot have reached a node."""
+    return details.startswith("failed to connect") or ConnectFailure.DNS.matches(details)
+
+
+def last_error(details: str) -> str:
+    """The details without gRPC's introduction about all addresses having failed."""
+    return details.rpartition("last error: ")[2]
 
 
 def proxy_option() -> tuple[str, int]:
@@ -57,10 +91,3 @@ def proxy_note() -> str:
         if os.environ.get(name):
             return f"{name} is ignored; set {PROXY_VARIABLE} if the nodes need a proxy"
     return ""
-
-
-def connection_cause(details: str) -> str:
-    """The TLS or DNS problem that gRPC's error details indicate, or an empty string."""
-    if DNS_FAILURE.search(details):
-        return "DNS lookup failed: check the host name"
-    return next((cause for pattern, cause in _CAUSES if re.search(pattern, details, re.I)), "")

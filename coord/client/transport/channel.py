@@ -13,7 +13,7 @@ import grpc
 import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
-from coord.client.transport.causes import DNS_FAILURE, connection_cause, proxy_note, proxy_option
+from coord.client.transport.causes import connection_cause, proxy_note, proxy_option, was_never_sent
 from coord.client.transport.tls_files import TlsFiles
 from coord.errors import (
     BY_REASON,
@@ -161,15 +161,10 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
     return endpoint
 
 
-def dial(endpoint: str, tls: Tls | None = None, options: Options = OPTIONS) -> grpc.aio.Channel:
-    """Connects lazily, with the first call. Must be called in a running event loop."""
-    return open_channel(endpoint, None if tls is None else tls.credentials(), options)
-
-
 def open_channel(
     endpoint: str, credentials: grpc.ChannelCredentials | None, options: Options
 ) -> grpc.aio.Channel:
-    """As `dial`, with credentials that are already loaded."""
+    """Connects lazily, with the first call. Must be called in a running event loop."""
     # gRPC shares one connection between channels with equal options.
     connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
     defaults = [proxy_option(), ("coord.connection", connection)]
@@ -195,8 +190,6 @@ _BY_CODE: dict[grpc.StatusCode, type[CoordError]] = {
     grpc.StatusCode.RESOURCE_EXHAUSTED: TooMuch,
 }
 """For errors without coord's ErrorInfo, which come from gRPC itself or from a proxy."""
-NEVER_SENT = "failed to connect"
-"""Prefix of gRPC's message when there was no connection, so the request was not sent."""
 
 
 def _is_cancelled() -> bool:
@@ -226,7 +219,7 @@ def error_of(rpc_error: grpc.aio.AioRpcError, *, changing: bool = False) -> Coor
                 if detail.Unpack(info) and info.domain == "coord":
                     error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
                     return correct_legacy_error(error) if changing else error
-    never_sent = details.startswith(NEVER_SENT) or DNS_FAILURE.search(details) is not None
+    never_sent = was_never_sent(details)
     if cause := connection_cause(details):
         details = f"{cause} ({details})"
     if never_sent and (note := proxy_note()):

@@ -10,8 +10,10 @@ from typing import Any
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 
-from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, types_pb2
+from coord.api.v1 import discovery_pb2, types_pb2
+from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.transport.binding import Answer
 from coord.client.transport.causes import connection_cause
 from coord.client.transport.channel import (
@@ -120,6 +122,38 @@ class ChannelPool:
                 raise error
             for endpoint in self.directory.unanswered:
                 self.endpoints.postpone(endpoint)
+
+    async def call(
+        self,
+        endpoint: str,
+        stub: Callable[[grpc.aio.Channel], object],
+        method: str,
+        request: Message,
+        timeout_s: float,
+        *,
+        changing: bool = False,
+        reconnect_on_timeout: bool = False,
+    ) -> Any:
+        """Makes one attempt at a unary call, and learns from its response or its failure. Retries
+        and the choice of the endpoint are left to the caller.
+
+        Raises CoordError. For a call that is `changing` something, that is OutcomeUnknown if the
+        node may have received it.
+        """
+        channel = self.channel(endpoint)
+        send = getattr(stub(channel), method)
+        try:
+            response = await send(request, timeout=timeout_s, metadata=self.metadata(endpoint))
+        except grpc.aio.AioRpcError as rpc_error:
+            error = self.note_failure(endpoint, rpc_error, changing=changing)
+            if reconnect_on_timeout and rpc_error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                self.discard(endpoint, channel)
+        else:
+            if method == "ListMembers":
+                response.header.ClearField("node")  # The leader, not the node at `endpoint`.
+            self.note_response(endpoint, response.header)
+            return response
+        raise error  # Out here it has no context, which would keep the call and its connection.
 
     def verdict(self) -> Conflict | None:
         """An error if retrying is pointless, because of the clusters that the endpoints lead to."""
@@ -352,19 +386,15 @@ class ChannelPool:
         tried: list[str] = []
         while (endpoint := self.endpoints.pick(self.clock.member_ms(), tried)[0]) not in tried:
             tried.append(endpoint)
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(self.channel(endpoint))
+            request = discovery_pb2.ListNodesRequest()
             try:
-                response = await stub.ListNodes(
-                    discovery_pb2.ListNodesRequest(),
-                    timeout=REFRESH_TIMEOUT_S,
-                    metadata=self.metadata(endpoint),
+                response = await self.call(
+                    endpoint, DiscoveryServiceStub, "ListNodes", request, REFRESH_TIMEOUT_S
                 )
-                self.note_response(endpoint, response.header)
-            except grpc.aio.AioRpcError as rpc_error:
-                if not isinstance(self.note_failure(endpoint, rpc_error), Unavailable):
-                    return  # The node is busy, or of a release without this call.
             except Unavailable:
                 pass
+            except CoordError:
+                return  # The node is busy, or of a release without this call.
             else:
                 if response.header.leader:  # A node without a leader may have an outdated list.
                     return
