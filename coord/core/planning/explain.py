@@ -51,6 +51,8 @@ class Explanation:
     summary: tuple[str, ...] = ()
     verdicts: tuple[Verdict, ...] = field(default_factory=tuple)
     successor: str = ""
+    obstacle: str = ""
+    """The line of `summary` that says why no member would take over, if none would."""
     proposal: str = ""
     """For a vacant slot that needs an operator: the suggested member and what would be lost."""
     worst_delay_ms: int = 0
@@ -81,15 +83,17 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     blocker = ""
     if affected and not successor:
         blocker = why_blocked(view, group, group.slots[affected[0]], Cause.EXPIRED)
-    worst_ms = 0
+    worst_ms, obstacle = 0, ""
     if not affected:
         if what_if:
             summary.append(f"If {question}: no slot of this group is affected.")
     elif blocker:
-        summary.append(f"If {question}: there would be no automatic failover: {blocker}.")
+        obstacle = f"If {question}: there would be no automatic failover: {blocker}."
+        summary.append(obstacle)
     elif not successor:
         why = choice.waiting if ranking.eligible else "no member is fit to take over"
-        summary.append(f"If {question}: {why}.")
+        obstacle = f"If {question}: {why}."
+        summary.append(obstacle)
     else:
         left_ms = max((view.leases.left_ms(h) for h in lost), default=0)
         sessions = [view.state.sessions[handle] for handle in lost]
@@ -122,6 +126,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary=tuple(summary),
         verdicts=_merge_verdicts(ranking, unfit),
         successor=successor if (affected or what_if) and not blocker else "",
+        obstacle=obstacle,
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )

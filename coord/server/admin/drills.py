@@ -100,7 +100,7 @@ class Drills:
             raise Conflict(f"'{group.name}' has no primary to drill with", group=group.name)
         explanation = explain(self._coordinator.leader_view(), group.name)
         if not explanation.successor:
-            reason = explanation.summary[-1] if explanation.summary else "no standby is eligible"
+            reason = explanation.obstacle or "no standby is eligible"
             raise Conflict(
                 f"a drill of '{group.name}' would be an outage: {reason}", group=group.name
             )

@@ -82,6 +82,24 @@ def test_a_probe_result_is_recorded_but_causes_no_failover(cluster):
     assert text.endswith("; tcp 10.0.0.5:9001 refused")
 
 
+def test_a_member_is_explained_without_the_probes_of_a_similar_name(cluster):
+    create_group(cluster)
+    cluster.probes[cluster.join("b:2").handle] = Probe(False, "refused")
+    assert "refused" in explain_member(cluster.view, cluster.group, "b:2").summary[-1]
+    assert "refused" not in " ".join(explain_member(cluster.view, cluster.group, "b").summary)
+
+
+def test_the_obstacle_is_named_although_other_lines_follow_it(cluster):
+    create_group(cluster, objective_ms=1200)
+    cluster.advance_ms(1100, alive="b")
+    new = cluster.session("b")
+    taken = Taken(handle=new.handle, slot=SlotIndex(0), term=Term(cluster.term()), delay_ms=20)
+    cluster.apply(Renew(taken=(taken,)))
+    explanation = explain(cluster.view, cluster.group)
+    assert explanation.obstacle == "If its primary crashed: no member is fit to take over."
+    assert explanation.summary[-1].startswith("Objective")
+
+
 def test_the_explanation_reports_failovers_within_the_objective(cluster):
     create_group(cluster, objective_ms=1200)
     cluster.advance_ms(1100, alive="bc")

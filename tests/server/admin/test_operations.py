@@ -197,7 +197,7 @@ async def test_a_drill_that_would_be_an_outage_is_refused(serving: Any) -> None:
 
         assert "no primary" in (await drill("crash"))[1]
         members = await join(env, "payments", "gateway-1")
-        assert "would be an outage" in (await drill("switchover"))[1]
+        assert "an outage: If its primary crashed" in (await drill("switchover"))[1]
         members += await join(env, "payments", "gateway-2")
         assert "does not allow crash" in (await drill("crash"))[1]
         assert (await drill("earthquake"))[0] == grpc.StatusCode.INVALID_ARGUMENT
