@@ -73,9 +73,10 @@ def test_the_sdist_contains_the_build_and_deployment_files(dist: Path) -> None:
 
 
 def test_programs_print_their_version() -> None:
+    release = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     for program in ("coordd", "coordctl"):
         output = run(Path(sys.executable).parent / program, "--version")
-        assert re.search(r"\d+\.\d+\.\d+", output)
+        assert output.split()[-1] == release
 
 
 @pytest.mark.parametrize("unit", UNITS)

@@ -8,6 +8,8 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
+from coord.errors import Unavailable
+from coord.wire.identity import CLUSTER_ID_KEY, is_foreign_error
 from tests.support.server.calls import rpc_error
 
 
@@ -28,6 +30,15 @@ async def test_an_error_carries_its_reason_and_metadata(serving: Any) -> None:
         assert error.code() == grpc.StatusCode.NOT_FOUND
         info = info_of(error)
         assert (info.reason, dict(info.metadata)) == ("NOT_FOUND", {"group": "nowhere"})
+
+
+async def test_a_call_for_another_cluster_is_recognized_by_its_fact_or_its_text(serving):
+    async with serving() as env:
+        request, named = discovery_pb2.GetPrimaryRequest(group="g"), [(CLUSTER_ID_KEY, b"other")]
+        error = await rpc_error(env.discovery.GetPrimary(request, metadata=named))
+        assert is_foreign_error(Unavailable("reworded", **info_of(error).metadata))
+        assert is_foreign_error(Unavailable(error.details()))  # As from an older node.
+        assert not is_foreign_error(Unavailable("no leader"))
 
 
 async def test_an_unexpected_exception_is_logged_and_only_a_reference_is_returned(
