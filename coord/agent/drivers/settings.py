@@ -61,11 +61,18 @@ class Database:
         drop = ("--reuid", self.account, "--regid", group, "--init-groups")
         return ("setpriv", *drop, "--pdeathsig", "KILL", "--", *argv)
 
+    @property
+    def owner(self) -> tuple[int, int] | None:
+        """The user ID and group ID of `account`, if it is set."""
+        if not self.account:
+            return None
+        user = pwd.getpwnam(self.account)
+        return user.pw_uid, user.pw_gid
+
     def chown(self, path: Path) -> None:
         """Makes the server's user the owner of `path`."""
-        if self.account:
-            owner = pwd.getpwnam(self.account)
-            os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
+        if owner := self.owner:
+            os.chown(path, *owner, follow_symlinks=False)
 
 
 def read_database(table: Table, address: str, directory: Path, account: str) -> dict[str, Any]:

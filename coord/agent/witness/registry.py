@@ -83,7 +83,11 @@ def read(directory: Path) -> list[MonitoredMember]:
 
 
 def write(directory: Path, members: list[MonitoredMember]) -> None:
-    """The file contains secrets, so only its owner may read it. Raises OSError."""
+    """The file contains secrets, so only its owner may read it. Raises OSError.
+
+    Unlike `write_atomically`, this does not wait for the disk: members wait for it when they
+    register, and the file is not trusted after a reboot.
+    """
     temporary = directory / f"{FILE}.new"
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

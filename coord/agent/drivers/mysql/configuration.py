@@ -20,6 +20,7 @@ from coord.agent.drivers.mysql.layout import LOGS, detect_options
 from coord.agent.drivers.mysql.options import PLUGINS, Options, canonical, parse, remove_persisted
 from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 from coord.agent.drivers.settings import SynchronousMode
+from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")
 
@@ -36,16 +37,9 @@ MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "a
 
 
 def write_private(path: Path, text: str, settings: ServerSettings) -> Path:
-    """Atomically write a file that only the server's user can read."""
+    """Atomically and durably write a file that only the server's user can read."""
     if not path.exists() or path.read_bytes() != text.encode():
-        temporary = path.with_name(f"{path.name}.new")
-        temporary.unlink(missing_ok=True)
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.write(text.encode())
-            file.flush()
-            os.fsync(file.fileno())
-        settings.chown(temporary)
-        temporary.replace(path)
+        write_atomically(path, text.encode(), mode=0o600, owner=settings.owner)
     return path
 
 

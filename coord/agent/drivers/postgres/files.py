@@ -2,14 +2,14 @@
 
 import os
 import pwd
-import stat
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.settings import Database
-from coord.agent.drivers.storage.files import sync
+from coord.agent.drivers.storage.files import file_mode
 from coord.errors import StorageError
+from coord.system.files import sync_path, write_atomically
 
 BACKUP_SUFFIX: Final = ".before-coord"
 
@@ -19,30 +19,19 @@ def write_file(
 ) -> None:
     """Replaces the file atomically and durably, unless it has this content already. `backup`
     keeps the first version that is replaced. Raises StorageError."""
-    path, temporary = settings.data / name, settings.data / f"{name}.new"
+    path = settings.data / name
     content = text.encode(errors="surrogateescape")
     try:
-        # Like PostgreSQL, let the group read if it can read the directory.
-        mode = 0o600 if secret else 0o600 | settings.data.stat().st_mode & stat.S_IRGRP
+        mode = 0o600 if secret else file_mode(settings.data)
         with suppress(FileNotFoundError):
             if path.read_bytes() == content and not (secret and path.stat().st_mode & 0o077):
                 return
             if backup:
                 with suppress(OSError):
                     os.link(path, f"{path}{BACKUP_SUFFIX}", follow_symlinks=False)
-        temporary.unlink(missing_ok=True)
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-            if settings.account and os.geteuid() == 0:
-                owner = pwd.getpwnam(settings.account)
-                os.fchown(file.fileno(), owner.pw_uid, owner.pw_gid)
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
-        sync(settings.data)
+        owner = settings.owner if os.geteuid() == 0 else None
+        write_atomically(path, content, mode=mode, owner=owner)
     except OSError as error:
-        with suppress(OSError):
-            temporary.unlink()
         raise StorageError(
             f"cannot write {path}: {error.strerror}", directory=settings.data
         ) from None
@@ -51,7 +40,7 @@ def write_file(
 def remove_file(settings: Database, name: str) -> None:
     with suppress(FileNotFoundError):
         (settings.data / name).unlink()
-        sync(settings.data)
+        sync_path(settings.data)
 
 
 def server_can_read(settings: Database, path: Path) -> bool:

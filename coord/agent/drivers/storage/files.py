@@ -3,11 +3,13 @@
 import os
 import re
 import shutil
+import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from coord.agent.drivers.settings import Database
+from coord.system.files import sync_path, write_atomically
 
 FREE_BYTES_MIN = 48 << 20
 """The minimum free space on a server's disk, in bytes: three PostgreSQL WAL segments."""
@@ -29,32 +31,21 @@ def walk(path: Path) -> Iterator[Path]:
                 yield from walk(entry)
 
 
-def sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def sync_tree(root: Path) -> None:
     for path in walk(root):
         if path.is_file() or path.is_dir():
-            sync(path)
+            sync_path(path)
+
+
+def file_mode(directory: Path) -> int:
+    """Like PostgreSQL, lets the group read a file if it can read the directory."""
+    return 0o600 | directory.stat().st_mode & stat.S_IRGRP
 
 
 def write(path: Path, text: str, owner: Database | None = None) -> None:
     """Writes a file atomically and durably."""
-    temporary = path.with_name(f"{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    with temporary.open("x") as file:
-        os.fchmod(file.fileno(), 0o600 | path.parent.stat().st_mode & 0o040)
-        file.write(text)
-    if owner:
-        owner.chown(temporary)
-    sync(temporary)
-    temporary.replace(path)
-    sync(path.parent)
+    ids = owner.owner if owner else None
+    write_atomically(path, os.fsencode(text), mode=file_mode(path.parent), owner=ids)
 
 
 def remove(path: Path) -> None:
@@ -65,7 +56,7 @@ def remove(path: Path) -> None:
         shutil.rmtree(path)
     else:
         path.unlink()
-    sync(path.parent)
+    sync_path(path.parent)
 
 
 def make_directory(path: Path, owner: Database) -> Path:
@@ -73,7 +64,7 @@ def make_directory(path: Path, owner: Database) -> Path:
         make_directory(path.parent, owner)
         path.mkdir(mode=0o700)
         owner.chown(path)
-        sync(path.parent)
+        sync_path(path.parent)
     return path
 
 

@@ -12,6 +12,7 @@ from typing import Literal
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import StorageError
+from coord.system.files import sync_path
 
 Step = tuple[Literal["rename", "link"], Path, Path]
 """The operation, what it renames or links to, and the path that it creates."""
@@ -53,5 +54,5 @@ def finish(journal: Path, owner: Database) -> None:
             changed |= {source.parent, target.parent}
         for directory in sorted(changed):
             if os.access(directory, os.R_OK):
-                files.sync(directory)
+                sync_path(directory)
     files.remove(journal)

@@ -38,6 +38,7 @@ from coord.agent.drivers.storage.layout import (
 )
 from coord.agent.drivers.storage.set_aside import DATA, REPLACED, WAL, SetAside
 from coord.errors import StorageError
+from coord.system.files import sync_path
 from coord.system.process import boot_id
 
 LIVE, NEW, EDIT, SCRATCH = "", "new", "edit", "tmp"
@@ -246,7 +247,7 @@ class Replacement:
         target = self.work / REPLACED / self.aside.new_name(WAL)
         self.aside.record(target.name, [target], reason, expendable=expendable)
         scratch.rename(target)
-        files.sync(target.parent)
+        sync_path(target.parent)
         self.aside.prune()
 
     # ---- moving ----

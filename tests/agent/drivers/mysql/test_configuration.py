@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import shutil
 import socket
 from pathlib import Path
@@ -96,3 +97,11 @@ async def test_check_names_the_obstacles_in_included_option_files(tmp_path):
     for obstacle in ("skip-networking", "binlog-do-db", "max_conections", "absent must exist"):
         assert obstacle in errors
     assert "only_for_clients" not in errors
+
+
+def test_a_written_file_and_then_its_name_are_synced(tmp_path, monkeypatch):
+    path, synced = tmp_path / "coord.options", []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, path.exists())))
+    Configuration(mysql(tmp_path), "a").save_inherited(tmp_path, {})
+    assert synced == [(path.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
+    assert path.stat().st_mode & 0o777 == 0o600
