@@ -33,6 +33,6 @@ A broken connection, a missing agent, a failed check, an error while inspecting 
 from another boot or directory prove nothing. In those cases the lease expires as usual.
 
 Read `supervisor.py` first (the rules, as a pure state machine), then `member.py` (which executes
-them), `process/jobs.py` (the guardian's logic), `parent.py` and `witness/monitor.py`. Database
-support starts at `drivers/base.py`.
+them), `handoff.py`, `process/jobs.py` (the guardian's logic), `parent.py` and `witness/monitor.py`.
+Database support starts at `drivers/base.py`.
 """

@@ -1,5 +1,6 @@
 """The actions that the supervisor returns and `member.ManagedMember` executes."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, TypeAlias
@@ -89,3 +90,5 @@ class Log:
 Action: TypeAlias = (
     SetKillDeadline | Start | Stop | ChangeRole | Interrupt | Stopped | StepDown | Report | Log
 )
+Apply: TypeAlias = Callable[[list[Action]], None]
+"""Executes the actions that the supervisor has returned for an event."""

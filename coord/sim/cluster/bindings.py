@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from coord import host_clock
+from coord.agent import handoff, membership, polling, program, tasks
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
@@ -40,7 +41,7 @@ INTERVALS = (
     (pool, "SURVEY_PAUSE_MS"),
     (survey, "STRAGGLERS_S"),
     (hedging, "SPARE_IDLE_MS"),
-    (agent, "JOIN_RETRY_S"),
+    (membership, "JOIN_RETRY_S"),
     (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
     (timers, "POLL_MS"),
@@ -141,7 +142,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         )
         patches.replace(procfs, "_exited", lambda pid: pid not in current().kernel.processes)
         patches.replace(procfs, "_check_namespace", lambda: None)
-        for module in (agent, procfs, monitor):
+        for module in (handoff, procfs, monitor):
             patches.replace(module, "os", _OS)
         for module in (
             runner,
@@ -150,6 +151,10 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
             sequencer,
             calls,
             agent,
+            membership,
+            polling,
+            program,
+            tasks,
             guardian_client,
             monitor,
             timers,

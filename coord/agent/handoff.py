@@ -1,0 +1,102 @@
+"""The state that an agent keeps in a member's guardian, so that the next agent can take over."""
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Self
+
+from coord.agent.failsafe import FailsafeState
+from coord.agent.pending_settings import PendingSettings
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.supervisor import Supervisor, SupervisorHandoff
+from coord.client.handoff import SessionHandoff
+from coord.core.replication import Replication, ReplicationState
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AgentHandoff:
+    """The field names are JSON keys that agents of different releases exchange in both directions.
+
+    A field that is None has no key, and unknown keys are ignored.
+    """
+
+    agent: int | None = None
+    """The agent's pid, with which the guardian kills a hung agent. The guardian removes it when the
+    agent disconnects."""
+    session: SessionHandoff
+    program: SupervisorHandoff
+    settings: dict[str, Any] | None = None
+    """See `PendingSettings.to_json`."""
+    failsafe: dict[str, Any] | None = None
+    """See `FailsafeState.to_json`. Only in failsafe mode."""
+    replication: ReplicationState | None = None
+    """Only for a database."""
+
+    def to_json(self) -> dict[str, Any]:
+        fields = {
+            "agent": self.agent,
+            "session": self.session.to_json(),
+            "program": self.program.to_json(),
+            "settings": self.settings,
+            "failsafe": self.failsafe,
+            "replication": None if self.replication is None else int(self.replication),
+        }
+        return {key: value for key, value in fields.items() if value is not None}
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Self:
+        replication = fields.get("replication")  # A later release may know more states.
+        return cls(
+            agent=fields.get("agent"),
+            session=SessionHandoff.from_json(fields["session"]),
+            program=SupervisorHandoff.from_json(fields["program"]),
+            settings=fields.get("settings"),
+            failsafe=fields.get("failsafe"),
+            replication=next((one for one in ReplicationState if one == replication), None),
+        )
+
+
+class HandoffWriter:
+    """Collects the `AgentHandoff` from its parts, and sends it to the guardian when it changes."""
+
+    def __init__(
+        self,
+        processes: GuardianClient,
+        stored: dict[str, Any] | None,
+        *,
+        supervisor: Supervisor,
+        pending: PendingSettings,
+        failsafe: FailsafeState,
+        replication: Callable[[], Replication | None],
+    ) -> None:
+        """`stored` is what the guardian holds now."""
+        self._processes = processes
+        self._stored = stored
+        self._supervisor = supervisor
+        self._pending = pending
+        self._failsafe = failsafe
+        self._replication = replication
+        self._session: SessionHandoff | None = None
+
+    def set_session(self, session: SessionHandoff | None) -> None:
+        """None: the session must not be handed over now."""
+        self._session = session
+        if session is not None:
+            self._pending.set_session(session.session)
+        self.save()
+
+    def save(self) -> None:
+        program, state = self._supervisor.handoff(), None
+        if self._session is not None and program is not None:
+            replication = self._replication()
+            state = AgentHandoff(
+                agent=os.getpid(),
+                session=self._session,
+                program=program,
+                settings=self._pending.to_json(),
+                failsafe=self._failsafe.to_json() if self._failsafe.enabled else None,
+                replication=replication.state if replication else None,
+            ).to_json()
+        if state != self._stored:
+            self._stored = state
+            self._processes.set_handoff(state)

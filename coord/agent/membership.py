@@ -1,0 +1,226 @@
+"""A member's place in its group: joins it, and tells the supervisor of grants and renewals."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from coord.agent.actions import Apply, Grant
+from coord.agent.config.member import MemberConfig
+from coord.agent.drivers.base import RoleContext
+from coord.agent.failsafe import FailsafeState
+from coord.agent.handoff import AgentHandoff
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.supervisor import Supervisor
+from coord.agent.tasks import BackgroundTasks
+from coord.client import aio, drill, records
+from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client.session import LeaseTracker
+from coord.client.shared_connection import SharedConnection
+from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
+from coord.ports import Clock, MemberMs
+
+log = logging.getLogger("coord.agent")
+
+JOIN_TIMEOUT_MS: Final = 10_000
+JOIN_RETRY_S: Final = 1.0
+"""Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
+FATAL_JOIN_ERRORS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
+"""Errors on joining that only a configuration change can fix."""
+SESSION_FILE: Final = "session.json"
+"""In the member's state directory. Holds the token with which it resumes its session."""
+
+
+class Membership:
+    """Owns the SDK's member, which is replaced after each failed attempt to join."""
+
+    def __init__(
+        self,
+        settings: MemberConfig,
+        connection: SharedConnection,
+        processes: GuardianClient,
+        inherited: AgentHandoff | None,
+        until_ms: MemberMs,
+        *,
+        supervisor: Supervisor,
+        apply: Apply,
+        clock: Clock,
+        failsafe: FailsafeState,
+        on_tracker: Callable[[LeaseTracker], None],
+        on_session: Callable[[SessionHandoff | None], None],
+        on_update: Callable[[], None],
+    ) -> None:
+        """`until_ms` is the end of the inherited lease. `on_tracker` gets the lease state of each
+        new SDK member, `on_session` each state of the session that can be handed over, and
+        `on_update` is called after the supervisor has learned of a renewal."""
+        self._settings = settings
+        self._connection = connection
+        self._processes = processes
+        self._supervisor = supervisor
+        self._apply = apply
+        self._now = clock.member_ms
+        self._failsafe = failsafe
+        self._on_tracker = on_tracker
+        self._on_session = on_session
+        self._on_update = on_update
+        self._accepted = inherited.program.working if inherited else None
+        self._declined: set[Grant] = set()
+        """Granted while the program serves another slot."""
+        self._stopped = asyncio.Event()
+        self._tasks = BackgroundTasks()
+        self.join_error = ""
+        self.member = self._new_member(inherited, until_ms)
+
+    async def join(
+        self, stop: asyncio.Event, *, may_start: bool, before_attempt: Callable[[], None]
+    ) -> bool:
+        """Retries until the member has a session. Returns False if `stop` is set first.
+
+        `may_start`: the program may run as a standby while no coordinator answers. Raises one of
+        FATAL_JOIN_ERRORS.
+        """
+        stopping = asyncio.create_task(stop.wait())
+        while not stop.is_set():
+            before_attempt()
+            joining = asyncio.create_task(self.member.__aenter__())
+            await asyncio.wait({joining, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            if not joining.done():
+                joining.cancel()
+                await asyncio.wait({joining})
+                break
+            try:
+                joining.result()
+            except FATAL_JOIN_ERRORS:
+                raise
+            except CoordError as error:
+                refused = not isinstance(error, Unavailable)
+                if self.join_error != error.message:
+                    self.join_error = error.message
+                    offline = may_start and not refused
+                    meanwhile = "the server runs read-only" if offline else "nothing is started"
+                    log.error("not joined yet, %s: %s", meanwhile, error.message)
+                self.member = self._new_member(None, MemberMs(0))
+                if may_start:
+                    self._apply(self._supervisor.join_failed(self._now(), refused=refused))
+                await asyncio.wait({stopping}, timeout=JOIN_RETRY_S)
+            else:
+                stopping.cancel()
+                self.join_error = ""
+                return True
+        return False
+
+    def listen(self) -> None:
+        """Starts to handle updates and drills. Call after joining."""
+        self.member.set_update_callback(self._handle_update)
+        self.member.set_drill_handler(self._run_drill)
+
+    async def leave(self) -> None:
+        await self.member.__aexit__(None, None, None)
+
+    def step_down(self, slot: int) -> None:
+        self._tasks.start(self.member.step_down(slot))
+
+    def confirm_stopped(self) -> None:
+        """No process works under the revoked grant any more, so its slot may move."""
+        self._stopped.set()
+
+    def connected(self) -> bool:
+        """Whether the coordinator renews the lease."""
+        return self.member.lease_left_ms() > 0 and not self.member.in_failsafe()
+
+    def primary(self) -> records.Primary | None:
+        """As last reported. In failsafe mode, that may have been to the previous agent."""
+        return self._failsafe.primary if self._failsafe.inherited else self.member.primary()
+
+    def role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
+        primary = self.primary()
+        return RoleContext(
+            group=self.member.group,
+            member=self.member.member,
+            role="primary" if grant and not demoting else "standby",
+            slot=grant.slot if grant else 0,
+            term=grant.term if grant else 0,
+            primary=primary.member if primary else "",
+            primary_address=primary.address if primary else "",
+        )
+
+    def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
+        session = inherited.session if inherited else None
+        tracker = HandoffTracker(self._on_session, session, until_ms)
+        tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
+        self._failsafe.tracker = tracker
+        if inherited and inherited.session.failsafe and inherited.failsafe is not None:
+            self._failsafe.restore(inherited.failsafe, inherited.session.failsafe.view)
+        self._on_tracker(tracker)
+        settings, identity = self._settings, self._settings.member
+        return self._connection.member(
+            identity.group,
+            identity.id,
+            address=identity.address,
+            zone=identity.zone,
+            region=identity.region,
+            priority=identity.priority,
+            nofailover=identity.nofailover,
+            drillable=identity.drillable,
+            failsafe_address=identity.failsafe_address,
+            failsafe_listen=identity.failsafe_listen,
+            capacity=1,  # One program serves one slot; more slots are for more members.
+            on_promote=self._on_promote,
+            on_demote=self._on_demote,
+            witness=str(settings.socket),
+            state_file=settings.state / SESSION_FILE,
+            open_timeout_ms=JOIN_TIMEOUT_MS,
+            tracker=tracker,
+        )
+
+    def _on_promote(self, granted: records.Grant) -> None:
+        grant, own = Grant(granted.slot, granted.term), self._accepted
+        if self.member.term(grant.slot) != grant.term:
+            return  # It was lost before this callback started.
+        if own is not None and own != grant and self.member.term(own.slot) == own.term:
+            log.warning("releasing slot %d: the program serves slot %d", grant.slot, own.slot)
+            self._declined.add(grant)
+            self.step_down(grant.slot)
+            return
+        self._accepted = grant
+        self._apply(self._supervisor.promoted(self._now(), grant))
+        self._handle_update()
+
+    async def _on_demote(self, granted: records.Grant) -> None:
+        """Returns when the program no longer works under the grant. Only then does the slot
+        move."""
+        grant = Grant(granted.slot, granted.term)
+        if grant in self._declined:
+            self._declined.remove(grant)
+            return
+        self._stopped.clear()
+        self._apply(self._supervisor.demoted(self._now(), grant))
+        await self._stopped.wait()
+
+    def _handle_update(self) -> None:
+        """Handles a message from the coordinator, or promises that extend the lease."""
+        now, member = self._now(), self.member
+        # Also pass on that there is no primary, so that the same primary's return counts as a
+        # change.
+        primary = self._failsafe.primary = self.primary()
+        other = primary.member if primary and primary.member != member.member else ""
+        self._apply(self._supervisor.follow(now, other))
+        self._apply(
+            self._supervisor.renewed(
+                now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms, term_of=member.term
+            )
+        )
+        self._on_update()
+
+    def _run_drill(self, kind: str, duration_ms: int, drill_id: str) -> None:
+        """Injects a drill's fault into this member. The agent's other members are not affected."""
+        settings = self._settings
+        if kind == "crash":
+            (settings.state / SESSION_FILE).unlink(missing_ok=True)
+        elif kind == "freeze" and settings.shared:
+            log.warning("drill %s: %s is cut off for %d ms", drill_id, settings.name, duration_ms)
+            self.member.simulate_partition(duration_ms)
+            return
+        # A drill must cause a real failover, so no agent may take over.
+        self._processes.set_handoff(None)
+        drill.perform(kind, duration_ms, drill_id)

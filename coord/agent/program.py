@@ -1,0 +1,177 @@
+"""Starts, stops and checks a member's program and changes its role, as the supervisor decides."""
+
+import asyncio
+import logging
+from typing import Final
+
+from coord.agent.actions import Apply, Grant, RoleChange
+from coord.agent.config.member import MemberConfig
+from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
+from coord.agent.health.checks import Checks
+from coord.agent.membership import Membership
+from coord.agent.pending_settings import PendingSettings
+from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
+from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.tasks import error_message
+from coord.client.transport.channel import ENDPOINTS_VARIABLE
+from coord.client.witness import VARIABLE as WITNESS_VARIABLE
+from coord.errors import CoordError
+from coord.ports import Clock, MemberMs
+
+log = logging.getLogger("coord.agent")
+
+CLEANUP_TIMEOUT_MS: Final = 10_000
+"""For an on_demote hook that the guardian has to run itself."""
+
+
+class ProgramRunner:
+    """Calls the driver and the guardian, and tells the supervisor each outcome."""
+
+    def __init__(
+        self,
+        settings: MemberConfig,
+        driver: Driver,
+        processes: GuardianClient,
+        *,
+        supervisor: Supervisor,
+        apply: Apply,
+        clock: Clock,
+        membership: Membership,
+        pending: PendingSettings,
+    ) -> None:
+        self._settings = settings
+        self._driver = driver
+        self._processes = processes
+        self._supervisor = supervisor
+        self._apply = apply
+        self._now = clock.member_ms
+        self._membership = membership
+        self._pending = pending
+        self.process: GuardedProcess | None = None
+        self.waiting = ""
+        """Why the driver's last call has to be repeated."""
+        self._preparing: asyncio.Future[None] | None = None
+        self._role_change: asyncio.Future[None] | None = None
+        self._cleanup_grant: Grant | None = None
+        self._checks = Checks(
+            settings.checks,
+            processes,
+            lambda name, passed, reason: apply(
+                supervisor.checked(self._now(), name, passed, reason)
+            ),
+            driver.check if isinstance(driver, DatabaseDriver) else None,
+        )
+
+    @property
+    def pid(self) -> int | None:
+        """None unless the program is running."""
+        pid = self.process.pid if self.process else None
+        return pid.result() if pid and pid.done() and not pid.cancelled() else None
+
+    def start(self, grant: Grant | None) -> None:
+        context = self._membership.role_context(grant)
+        preparing = self._preparing = asyncio.ensure_future(self._driver.prepare(context))
+
+        def prepared(done: asyncio.Future[None]) -> None:
+            self._preparing = None
+            reason = error_message(done)
+            retry = self._must_retry(done, offline=not self._membership.connected())
+            # A Stop that came after the task was done could not cancel it.
+            if reason or self._supervisor.phase == Phase.STOPPING:
+                self._apply(self._supervisor.exited(self._now(), reason, retry=retry))
+            else:
+                self._launch(context)
+
+        # A callback, because a task that is cancelled before it starts runs none of its own code.
+        preparing.add_done_callback(prepared)
+
+    def take_over(self, process: GuardedProcess) -> None:
+        """Continues with a program that the previous agent has started."""
+        log.info("taking over the running program from the previous agent")
+        self._driver.resume(self._membership.role_context(self._supervisor.active_grant))
+        self._monitor(process)
+
+    def stop(self, reason: str) -> None:
+        log.info("stopping the program: %s", reason)
+        self._checks.stop()
+        if self.process is not None:
+            self._processes.stop(self.process)
+        elif self._preparing is not None:
+            self._preparing.cancel()
+
+    def change_role(self, change: RoleChange, grant: Grant | None) -> None:
+        context = self._membership.role_context(grant, demoting=change == RoleChange.DEMOTE)
+        log.info("%s: changing the program's role", change.value)
+        task = self._role_change = asyncio.ensure_future(self._driver.change_role(change, context))
+
+        def finished(done: asyncio.Future[None]) -> None:
+            reason = error_message(done)
+            retry = self._must_retry(done)
+            self._apply(
+                self._supervisor.role_change_finished(self._now(), not reason, reason, retry=retry)
+            )
+
+        task.add_done_callback(finished)
+
+    def interrupt_role_change(self) -> None:
+        assert self._role_change is not None
+        self._role_change.cancel()
+
+    def set_kill_deadline(self, at_ms: MemberMs | None) -> None:
+        """Also gives the guardian the command that demotes the host if this process cannot."""
+        supervisor = self._supervisor
+        self._processes.set_kill_deadline(at_ms, supervisor.margin_ms, supervisor.grace_ms)
+        active = supervisor.active_grant
+        if active != self._cleanup_grant:
+            self._cleanup_grant = active
+            context = self._membership.role_context(active, demoting=True)
+            self._processes.set_cleanup_command(
+                self._driver.cleanup_command(context) if active else (),
+                context.environment(),
+                CLEANUP_TIMEOUT_MS,
+            )
+
+    def close(self) -> None:
+        """Ends the health checks."""
+        self._checks.close()
+
+    def _launch(self, context: RoleContext) -> None:
+        settings = self._settings
+        environment = {
+            **context.environment(),
+            ENDPOINTS_VARIABLE: ",".join(settings.member.endpoints),
+            WITNESS_VARIABLE: str(settings.socket),
+        }
+        stop = (settings.program.stop_signal, settings.program.stop_timeout_ms)
+        command = self._driver.command(context)
+        log.info("starting the program as %s", context.role)
+        # A database stops its own processes. Any that outlive the server must not go on writing.
+        tree = not isinstance(self._driver, DatabaseDriver)
+        self._pending.program_started()
+        self._monitor(self._processes.run(command, environment, main=True, stop=stop, tree=tree))
+
+    def _monitor(self, process: GuardedProcess) -> None:
+        self.process = process
+
+        def started(pid: asyncio.Future[int]) -> None:
+            if not pid.cancelled():
+                self._checks.start(pid.result())
+                self._apply(self._supervisor.started(self._now()))
+
+        def ended(done: asyncio.Future[str]) -> None:
+            self.process = None
+            self._checks.stop()
+            self._apply(self._supervisor.exited(self._now(), done.result()))
+
+        process.pid.add_done_callback(started)
+        process.ended.add_done_callback(ended)
+
+    def _must_retry(self, done: asyncio.Future[None], *, offline: bool = False) -> bool:
+        """Whether a driver call failed through no fault of the program."""
+        error = None if done.cancelled() else done.exception()
+        retry = isinstance(error, CoordError if offline else RetryLater)
+        waiting = str(error) if retry else ""
+        if waiting and waiting != self.waiting:
+            log.warning("waiting: %s", waiting)
+        self.waiting = waiting
+        return retry
