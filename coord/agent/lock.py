@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 from coord.agent.actions import Action, Grant, SetKillDeadline, Start, Stop
 from coord.agent.drivers.base import RoleContext
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
-from coord.agent.process.linux import shell_exit_code
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
@@ -182,13 +182,13 @@ class LockedCommand:
         if not self._request.wait and len(self._holders()) >= self._request.slots:
             self._give_up()
 
-    def _on_exit(self, ended: asyncio.Future[str]) -> None:
+    def _on_exit(self, ended: asyncio.Future[ExitStatus]) -> None:
         self._check_deadline()
-        code = shell_exit_code(ended.result())
+        code = ended.result().code
         if self._stopping or (self._expired and code == 128 + signal.SIGKILL):
             self._finish(Lost(self._demotion or "no heartbeat was acknowledged in time"))
         else:
-            self._finish(Lost(ended.result()) if code is None else Exited(code))
+            self._finish(Lost(ended.result().text) if code is None else Exited(code))
 
     def _give_up(self) -> None:
         if self._program is None:

@@ -10,6 +10,7 @@ from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleCon
 from coord.agent.health.checks import Checks
 from coord.agent.membership import Membership
 from coord.agent.pending_settings import PendingSettings
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import error_message
@@ -158,10 +159,10 @@ class ProgramRunner:
                 self._checks.start(pid.result())
                 self._apply(self._supervisor.started(self._now()))
 
-        def ended(done: asyncio.Future[str]) -> None:
+        def ended(done: asyncio.Future[ExitStatus]) -> None:
             self.process = None
             self._checks.stop()
-            self._apply(self._supervisor.exited(self._now(), done.result()))
+            self._apply(self._supervisor.exited(self._now(), done.result().text))
 
         process.pid.add_done_callback(started)
         process.ended.add_done_callback(ended)

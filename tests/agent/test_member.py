@@ -9,6 +9,7 @@ from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
 from coord.client.shared_connection import SharedConnection
@@ -60,7 +61,9 @@ async def running(cluster, folder, driver, clock):
         socket=folder / "agent.sock",
     )
     processes = Mock(
-        GuardianClient, run=start_process, stop=lambda one: one.ended.set_result("stopped")
+        GuardianClient,
+        run=start_process,
+        stop=lambda one: one.ended.set_result(ExitStatus("stopped")),
     )
     connection, stop = SharedConnection(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
     agent = ManagedMember(settings, driver, processes, None, connection=connection, clock=clock)

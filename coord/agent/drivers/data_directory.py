@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
@@ -28,6 +28,7 @@ from coord.agent.drivers.storage.layout import (
 )
 from coord.agent.drivers.storage.leftovers import adopt_leftovers
 from coord.agent.drivers.storage.replacement import NEW, SEALED, Replacement
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError, Unavailable
@@ -44,8 +45,6 @@ __all__ = [
 ]
 
 T = TypeVar("T")
-
-DISK_FULL: Final = "its disk is full"
 
 
 class DataDirectory:
@@ -106,7 +105,7 @@ class DataDirectory:
             argv = tuple(argument.replace(f"{{{name}}}", value) for argument in argv)
             variables[f"COORD_CLONE_{name.upper()}"] = value
         result = await run_tool(processes, self._settings.as_account(argv), variables)
-        if result != "exit code 0":
+        if not result.succeeded:
             raise Unavailable(f"clone_command {argv[0]}: {result}; see the agent's log")
 
     async def seal(self) -> None:
@@ -255,19 +254,21 @@ class DataDirectoryLock:
         return pid if may_work_in(pid, owner, self._data) else 0
 
 
-def check_disk_space(data: Path, problem: str) -> str:
-    """Returns `problem` with the disk-full message added or removed. A server with a full disk
+def check_disk_space(data: Path) -> str:
+    """The problem to report if the disk is full, or an empty string. A server with a full disk
     still answers queries, so no health check would notice."""
     try:
         disk = os.statvfs(data)
     except OSError:
-        return problem
+        return ""
     if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN:
-        return problem or f"{DISK_FULL}: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
-    return "" if problem.startswith(DISK_FULL) else problem
+        return f"its disk is full: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
+    return ""
 
 
-async def run_tool(processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]) -> str:
+async def run_tool(
+    processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]
+) -> ExitStatus:
     """Like `GuardianClient.call`, but a cancelled tool has stopped writing when this returns."""
     running = processes.run(argv, env)
     try:

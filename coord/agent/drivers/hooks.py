@@ -9,7 +9,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Hooks, Program
 from coord.errors import Unavailable
 
-SUCCESS_RESULTS = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
+SUCCESS_STATUSES = (200, 201, 202, 204)
 JSON_HEADERS = {"Content-Type": "application/json"}
 
 
@@ -42,15 +42,16 @@ class HookDriver:
         try:
             async with asyncio.timeout(self._timeout_ms / 1000):
                 if "://" in hook[0]:
-                    result = await _post(hook[0], context)
+                    failure = await _post(hook[0], context)
                 else:
                     result = await self._processes.call(
                         hook, context.environment(), spared=change != RoleChange.PROMOTE
                     )
+                    failure = "" if result.succeeded else result.text
         except TimeoutError:
-            result = f"did not finish within {self._timeout_ms} ms and was killed"
-        if result not in SUCCESS_RESULTS:
-            raise Unavailable(f"{' '.join(hook)}: {result}")
+            failure = f"did not finish within {self._timeout_ms} ms and was killed"
+        if failure:
+            raise Unavailable(f"{' '.join(hook)}: {failure}")
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         hook = self._hooks.get(RoleChange.DEMOTE, ())
@@ -61,8 +62,8 @@ class HookDriver:
 
 
 async def _post(url: str, context: RoleContext) -> str:
-    """Posts the context's environment variables as a JSON object. Returns the status or the
-    error."""
+    """Posts the context's environment variables as a JSON object. Returns why that failed, or an
+    empty string."""
     import aiohttp  # Takes a tenth of a second to import.
 
     try:
@@ -72,6 +73,6 @@ async def _post(url: str, context: RoleContext) -> str:
                 url, data=json.dumps(context.environment()), headers=JSON_HEADERS
             ) as response,
         ):
-            return f"status {response.status}"
+            return "" if response.status in SUCCESS_STATUSES else f"status {response.status}"
     except aiohttp.ClientError as error:
         return str(error) or type(error).__name__

@@ -103,7 +103,7 @@ class Checks:
                 seconds = str(max(1, check.timeout_ms // 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
                 result = await self._processes.call((*_WITHOUT_OUTPUT, *ping), {})
-        return "" if result == "exit code 0" else result
+        return "" if result.succeeded else result.text
 
 
 def _is_stopped(pid: int) -> bool:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
+from coord.agent.process.exit_status import GUARDIAN_KILLED, ExitStatus
 from coord.agent.process.procfs import kill_tree
 from coord.client.runtime.timers import DeadlineTimer
 from coord.host_clock import PauseMeter, read_host_clock
@@ -25,7 +26,6 @@ from coord.system import steady_ns
 
 log = logging.getLogger("coord.agent")
 
-GUARDIAN_KILLED = "its guardian was killed"
 POLL_S = 0.02
 READ_S = 0.005
 """Time allowed for reading what the guardian sent while this process was stalled."""
@@ -42,8 +42,7 @@ class GuardedProcess:
         self.spared = spared
         self.pid: asyncio.Future[int] = loop.create_future()
         """Cancelled if it was never started."""
-        self.ended: asyncio.Future[str] = loop.create_future()
-        """Its exit status, such as "exit code 0"."""
+        self.ended: asyncio.Future[ExitStatus] = loop.create_future()
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,12 +50,13 @@ class Handoff:
     """The state that the previous agent stored in the guardian."""
 
     state: dict[str, Any]
+    """See `handoff.AgentHandoff`."""
     until_ms: MemberMs
     """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
     main: GuardedProcess | None
     """The program, if it is still running."""
     result: str
-    """The exit status of the last program that exited."""
+    """How the last program exited, for messages."""
     exit_report: dict[str, Any]
 
 
@@ -148,11 +148,11 @@ class GuardianClient:
 
     async def call(
         self, argv: Sequence[str], env: Mapping[str, str], *, spared: bool = False
-    ) -> str:
+    ) -> ExitStatus:
         """Runs a process to completion and returns its exit status. Cancellation kills it."""
         process = self.run(argv, env, spared=spared)
         try:
-            if await asyncio.shield(process.ended) == GUARDIAN_KILLED and spared:
+            if await asyncio.shield(process.ended) is GUARDIAN_KILLED and spared:
                 process = self.run(argv, env, spared=True)  # A demotion hook must not be skipped.
             return await asyncio.shield(process.ended)
         except asyncio.CancelledError:
@@ -282,10 +282,10 @@ class GuardianClient:
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
             case {"ended": int(name), "how": str(result)} if name in self._running:
-                _mark_ended(self._running.pop(name), result)
+                _mark_ended(self._running.pop(name), ExitStatus.parse(result))
 
 
-def _mark_ended(process: GuardedProcess, result: str) -> None:
+def _mark_ended(process: GuardedProcess, result: ExitStatus) -> None:
     if not process.pid.done():
         process.pid.cancel()
     process.ended.set_result(result)

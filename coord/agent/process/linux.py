@@ -105,20 +105,16 @@ def unreaped(pid: int) -> bool:
 
 
 def describe_exit(code: int) -> str:
-    """Describes an exit status, given as by `os.waitstatus_to_exitcode`."""
+    """Describes an exit status, given as by `os.waitstatus_to_exitcode`.
+
+    `exit_status` parses these texts, also in agents of other releases: do not change them.
+    """
     if code >= 0:
         return f"exit code {code}"
     try:
         return f"killed by {signal.Signals(-code).name}"
     except ValueError:  # Real-time signals have no names.
         return f"killed by signal {-code}"
-
-
-def shell_exit_code(description: str) -> int | None:
-    """The code that a shell reports for a result of `describe_exit`; None for any other text."""
-    codes = {describe_exit(code): code for code in range(256)}
-    codes |= {describe_exit(-number): 128 + number for number in range(1, signal.NSIG)}
-    return codes.get(description)
 
 
 def signal_group(pid: int, number: int) -> None:

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from coord.agent.drivers.data_directory import (
-    DISK_FULL,
     MYSQL,
     POSTGRES,
     DataDirectory,
@@ -355,9 +354,8 @@ def test_a_data_directory_is_refused_if_another_agent_or_server_uses_it(tmp_path
         DataDirectoryLock(data, pid_file.name).acquire()
 
 
-def test_a_full_disk_is_reported_until_there_is_space_again(tmp_path: Path) -> None:
-    assert check_disk_space(tmp_path, f"{DISK_FULL}: less than before") == ""
-    assert check_disk_space(tmp_path, "it has no data yet") == "it has no data yet"
+def test_a_full_disk_is_reported(tmp_path: Path) -> None:
+    assert check_disk_space(tmp_path) == ""
     # /proc has no blocks at all.
-    assert check_disk_space(Path("/proc"), "").startswith(DISK_FULL)
-    assert check_disk_space(tmp_path / "missing", "") == ""
+    assert check_disk_space(Path("/proc")).startswith("its disk is full")
+    assert check_disk_space(tmp_path / "missing") == ""

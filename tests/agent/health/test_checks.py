@@ -11,6 +11,8 @@ from aiohttp import web
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coord.agent.health.checks import Checks
+from coord.agent.process.exit_status import ExitStatus
+from coord.agent.process.linux import describe_exit
 from coord.agent.settings import Check, CheckKind
 
 
@@ -102,7 +104,7 @@ async def test_a_ping_check_that_passes_logs_nothing(capfd) -> None:
     class Processes:
         async def call(self, argv, env):
             process = await asyncio.create_subprocess_exec(*argv)
-            return f"exit code {await process.wait()}"
+            return ExitStatus.parse(describe_exit(await process.wait()))
 
     results: asyncio.Queue[bool] = asyncio.Queue()
     check = Check(name="it", kind=CheckKind.PING, target=("127.0.0.1",), timeout_ms=20_000)

@@ -44,7 +44,7 @@ async def test_a_program_counts_as_exited_only_after_its_daemons(
         program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
         daemon = await daemon_pid(marker)
         os.kill(await program.pid, signal.SIGKILL)
-        assert await program.ended == "killed by SIGKILL"
+        assert (await program.ended).text == "killed by SIGKILL"
         assert not is_alive(daemon)
 
 
@@ -67,7 +67,7 @@ async def test_every_process_gets_the_stop_signal_once_and_time_to_stop(
         program = processes.run(command, {}, main=True, stop=(signal.SIGTERM, 60_000), tree=True)
         await eventually(marker.exists)
         processes.stop(program)
-        assert await program.ended == "killed by SIGTERM"
+        assert (await program.ended).text == "killed by SIGTERM"
         assert marker.read_text() == "stopped after 1 signal"
 
 
@@ -95,7 +95,7 @@ async def test_a_hung_agent_is_killed_only_while_there_is_time_to_replace_it(
         # After the deadline, only the program is killed.
         processes.set_kill_deadline(0, grace_ms=60_000)  # Long ago.
         processes.set_handoff({"agent": agents[1].pid})
-        assert await program.ended == "killed by SIGKILL"
+        assert (await program.ended).text == "killed by SIGKILL"
         assert is_alive(agents[1].pid)
         agents[1].kill()
         await agents[1].wait()
@@ -110,12 +110,12 @@ async def test_the_kill_deadline_kills_everything_and_prevents_new_starts(
         daemon = await daemon_pid(marker)
         spared = processes.run(("sleep", "1000"), {}, spared=True)
         processes.set_kill_deadline(0)  # Long ago.
-        assert await program.ended == "killed by SIGKILL"
+        assert (await program.ended).text == "killed by SIGKILL"
         assert not is_alive(daemon)
         assert is_alive(await spared.pid)
-        assert "not started" in await processes.run(("sleep", "1000"), {}).ended
+        assert "not started" in (await processes.run(("sleep", "1000"), {}).ended).text
         processes.set_kill_deadline(None)
-        assert await processes.call(("true",), {}) == "exit code 0"
+        assert (await processes.call(("true",), {})).succeeded
 
 
 async def test_a_program_that_ignores_the_stop_signal_is_killed(tmp_path: Path) -> None:
@@ -124,19 +124,19 @@ async def test_a_program_that_ignores_the_stop_signal_is_killed(tmp_path: Path) 
         program = processes.run(ignores_term, {}, main=True, stop=(signal.SIGTERM, 50))
         await program.pid
         processes.stop(program)
-        assert await program.ended in ("killed by SIGKILL", "killed by SIGTERM")
+        assert (await program.ended).text in ("killed by SIGKILL", "killed by SIGTERM")
 
 
 async def test_a_stop_right_after_the_start_is_delivered(tmp_path: Path) -> None:
     async with guarded(tmp_path) as (processes, _):
         program = processes.run(("sleep", "1000"), {}, main=True, stop=(signal.SIGTERM, 600_000))
         processes.stop(program)
-        assert await program.ended == "killed by SIGTERM"
+        assert (await program.ended).text == "killed by SIGTERM"
 
 
 async def test_a_missing_program_exits_with_127(tmp_path: Path) -> None:
     async with guarded(tmp_path) as (processes, _):
-        assert await processes.call(("/no/such/program",), {}) == "exit code 127"
+        assert (await processes.call(("/no/such/program",), {})).text == "exit code 127"
 
 
 async def test_the_next_agent_waits_for_the_previous_program_to_exit(
@@ -183,12 +183,12 @@ async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
         parent.guardian.kill()  # First, or it might act on the deadline before it dies.
         processes.set_kill_deadline(0)
         parent.guardian.wait(60)  # Otherwise `connect` might reuse the dying guardian.
-        assert await program.ended == "its guardian was killed"
+        assert (await program.ended).text == "its guardian was killed"
         await eventually(lambda: not is_alive(pid))
         # The kill deadline was replayed to the new guardian.
-        assert "not started" in await processes.run(("true",), {}).ended
+        assert "not started" in (await processes.run(("true",), {}).ended).text
         processes.set_kill_deadline(None)
-        assert await processes.call(("true",), {}) == "exit code 0"
+        assert (await processes.call(("true",), {})).succeeded
 
 
 async def test_a_program_keeps_running_for_the_next_agent_if_there_is_handoff_state(
@@ -244,7 +244,7 @@ async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
             processes.set_kill_deadline(60_000 + renewal)
             await asyncio.sleep(0.002)
         processes.set_kill_deadline(0)
-        assert await program.ended == "killed by SIGKILL"
+        assert (await program.ended).text == "killed by SIGKILL"
 
 
 async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, is_alive):
@@ -259,12 +259,12 @@ async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, is_alive)
         if survived:
             os.kill(daemon, signal.SIGKILL)
         assert not survived
-        assert program.ended.result() == "killed by SIGKILL"
+        assert program.ended.result().text == "killed by SIGKILL"
 
 
 async def test_a_signal_without_a_name_does_not_crash_the_guardian(tmp_path):
     async with guarded(tmp_path) as (processes, _), asyncio.timeout(10):
-        assert await processes.call(("sh", "-c", "kill -40 $$"), {}) == "killed by signal 40"
+        assert (await processes.call(("sh", "-c", "kill -40 $$"), {})).text == "killed by signal 40"
 
 
 def test_the_last_packet_is_read_although_its_sender_closed_with_unread_data() -> None:
@@ -284,7 +284,7 @@ async def test_a_demotion_hook_runs_although_its_guardian_is_killed(tmp_path, ca
         parent.guardian.kill()
         parent.guardian.wait(60)
         hook = ("sh", "-c", "echo out; echo err >&2")
-        assert await processes.call(hook, {}, spared=True) == "exit code 0"
+        assert (await processes.call(hook, {}, spared=True)).succeeded
     output = capfd.readouterr()
     assert "out\n" in output.out
     assert "err\n" in output.err

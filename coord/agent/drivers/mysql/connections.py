@@ -28,6 +28,11 @@ def error_number(error: Unavailable) -> int:
     return int(error.facts.get("errno", 0))
 
 
+def tls_failed(error: Unavailable) -> bool:
+    """Whether the TLS handshake failed. It has the same error number as a refused connection."""
+    return "tls" in error.facts
+
+
 def rejected(error: Unavailable) -> bool:
     """Whether the server answered with an error, as opposed to a connection failure."""
     number = error_number(error)
@@ -119,7 +124,8 @@ class Connections:
             return await asyncio.wrap_future(future)
         except pymysql.Error as error:
             number = error.args[0] if error.args and isinstance(error.args[0], int) else 0
-            raise Unavailable(f"{endpoint}: {error}", errno=number) from None
+            tls = {"tls": "failed"} if isinstance(error.__context__, ssl.SSLError) else {}
+            raise Unavailable(f"{endpoint}: {error}", errno=number, **tls) from None
         except OSError as error:
             raise Unavailable(f"{endpoint}: {error}") from None
 

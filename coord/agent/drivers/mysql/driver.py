@@ -90,7 +90,7 @@ class SemisyncDriver(DatabaseDriver):
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
         while True:
-            self._disk_full = check_disk_space(self._server.data, "")
+            self._disk_full = check_disk_space(self._server.data)
             if not self._disk_full:
                 break
             await asyncio.sleep(MONITOR_S)
@@ -227,7 +227,7 @@ class SemisyncDriver(DatabaseDriver):
     async def _monitor(self) -> None:
         """Uses only the local server, so that no outage elsewhere delays fencing."""
         control = self._control
-        self._disk_full = check_disk_space(self._server.data, "")
+        self._disk_full = check_disk_space(self._server.data)
         try:
             self._state = state = await control.read()
         except Unavailable:

@@ -16,7 +16,7 @@ from coord.agent.drivers.data_directory import MYSQL, is_empty
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.mysql.accounts import NO_PASSWORD
 from coord.agent.drivers.mysql.configuration import NAME, Configuration
-from coord.agent.drivers.mysql.connections import Connections, Row, error_number
+from coord.agent.drivers.mysql.connections import Connections, Row, error_number, tls_failed
 from coord.agent.drivers.mysql.layout import (
     DIRECTORIES,
     LOGS,
@@ -56,7 +56,7 @@ async def preflight(settings: ServerSettings) -> list[Finding]:
     try:
         findings += await _running_server(settings, options, adopting=configuration.adopting())
     except Unavailable as error:
-        if error_number(error) != CANNOT_CONNECT or "SSL" in error.message:
+        if error_number(error) != CANNOT_CONNECT or tls_failed(error):
             findings.append(
                 _warning(
                     f"the running server was not examined: {error.message}. That needs the "

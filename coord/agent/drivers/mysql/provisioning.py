@@ -187,7 +187,7 @@ class Provisioner(ABC):
 
     async def _run(self, *argv: str) -> None:
         result = await run_tool(self._processes, self._settings.as_account(argv), self._environment)
-        if result != "exit code 0":
+        if not result.succeeded:
             raise Unavailable(f"{argv[0]}: {result}; see the agent's log")
 
     @asynccontextmanager
@@ -219,7 +219,7 @@ class Provisioner(ABC):
             yield socket
             if data == staging.data:
                 await self._query(socket, "SHUTDOWN")
-                if (result := await asyncio.shield(server.ended)) != "exit code 0":
+                if not (result := await asyncio.shield(server.ended)).succeeded:
                     raise Unavailable(f"the temporary server did not stop cleanly: {result}")
         finally:
             if not server.ended.done():

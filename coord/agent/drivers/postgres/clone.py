@@ -67,7 +67,7 @@ class Cloner:
         )
         # Not through Tools.run, whose locale would become the database's.
         status = await run_tool(self._processes, settings.as_account(initdb), {})
-        if status != "exit code 0":
+        if not status.succeeded:
             await directory.discard_staged()
             raise Unavailable(f"initdb failed ({status}); see the agent's log")
 

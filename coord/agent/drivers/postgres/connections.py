@@ -15,7 +15,7 @@ from psycopg.conninfo import make_conninfo
 from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.errors import Unavailable
+from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
 
 log = logging.getLogger("coord.agent")
@@ -77,7 +77,7 @@ class Connector:
         try:
             connection = await self._connect(address, sslmode="require", **overrides)
         except Unavailable as error:
-            if NO_TLS not in error.message:
+            if NO_TLS not in libpq_message(error):
                 raise
             if self.offers_tls(address):
                 log.warning("%s no longer offers TLS; to require it, set sslmode", address)
@@ -99,7 +99,7 @@ class Connector:
             )
         except psycopg.Error as error:
             hint = "; set ssl = on there, or [postgres] sslmode here" * (NO_TLS in str(error))
-            raise Unavailable(f"{address}: {one_line(error)}{hint}") from None
+            raise unavailable(address, error, hint) from None
 
     async def query(self, address: str, query: str, *values: object) -> list[Any]:
         """Runs one query on a new connection. Raises Unavailable."""
@@ -107,7 +107,7 @@ class Connector:
         try:
             return await rows(connection, query, *values)
         except psycopg.Error as error:
-            raise Unavailable(f"{address}: {one_line(error)}") from None
+            raise unavailable(address, error) from None
         finally:
             await connection.close()
 
@@ -115,6 +115,16 @@ class Connector:
 async def rows(connection: psycopg.AsyncConnection[Any], query: str, *values: object) -> list[Any]:
     cursor = await connection.execute(query, values or None)
     return await cursor.fetchall() if cursor.description else []
+
+
+def unavailable(address: str, error: psycopg.Error, hint: str = "") -> Unavailable:
+    return Unavailable(f"{address}: {one_line(error)}{hint}", libpq=one_line(error))
+
+
+def libpq_message(error: CoordError) -> str:
+    """The text of libpq or the server, without anything that the agent has added; empty if the
+    error has another source. libpq gives no SQLSTATE for a failed login, so only this tells why."""
+    return error.facts.get("libpq", "")
 
 
 def one_line(error: object) -> str:

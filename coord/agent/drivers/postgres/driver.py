@@ -114,7 +114,7 @@ class PostgresDriver(DatabaseDriver):
         stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         problem = self._problem or running or self._health.problem
-        return problem or check_disk_space(self._server.data, "") or unchecked
+        return problem or check_disk_space(self._server.data) or unchecked
 
     async def check(self) -> str:
         return await self._health.run()
@@ -361,7 +361,7 @@ class PostgresDriver(DatabaseDriver):
         if not isinstance(self._monitor, Primary):
             return
         if (
-            check_disk_space(server.data, "")
+            check_disk_space(server.data)
             and server.settings.synchronous_mode != SynchronousMode.OFF
         ):
             # There is no space for a checkpoint, and the standbys have every acknowledged commit.

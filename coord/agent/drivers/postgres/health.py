@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.postgres.connections import libpq_message
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.errors import CoordError
@@ -51,13 +52,14 @@ class HealthCheck:
             with closing(Session(self._server)) as session:
                 await session.query(QUERY)
         except CoordError as error:
-            return "" if await self._tolerates(error.message) else error.message
+            return "" if await self._tolerates(error) else error.message
         self._was_ready, self.recovering = True, False
         self.warning = self.problem = ""
         return ""
 
-    async def _tolerates(self, error: str) -> bool:
-        if TOO_MANY.search(error) or (self._was_ready and REJECTED.search(error)):
+    async def _tolerates(self, error: CoordError) -> bool:
+        cause = libpq_message(error)
+        if TOO_MANY.search(cause) or (self._was_ready and REJECTED.search(cause)):
             if not self.warning:
                 log.warning("the server runs, but the agent cannot log in: %s", error)
             self.warning = f"the agent cannot log in: {error}"
@@ -68,11 +70,12 @@ class HealthCheck:
         with suppress(CoordError):
             return bool((await self._server.query(SATURATED))[0][0])
         # Once a standby accepts connections, a failed login counts even during WAL replay.
-        self.recovering = NOT_OPEN in error and self._recovery.advanced()
+        self.recovering = NOT_OPEN in cause and self._recovery.advanced()
         return self.recovering
 
-    def _note_startup_failure(self, error: str) -> None:
-        if "FATAL" not in error or NOT_OPEN in error:
+    def _note_startup_failure(self, error: CoordError) -> None:
+        cause = libpq_message(error)
+        if "FATAL" not in cause or NOT_OPEN in cause:
             return
         now, since = self._clock.node_ms(), self._refusing_since_ms
         if since is None or now - since >= UNUSABLE_MS:

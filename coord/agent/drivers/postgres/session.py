@@ -8,9 +8,8 @@ from typing import Any, Final
 
 import psycopg
 
-from coord.agent.drivers.postgres.connections import one_line, rows
+from coord.agent.drivers.postgres.connections import rows, unavailable
 from coord.agent.drivers.postgres.server import Server
-from coord.errors import Unavailable
 
 OPTIONS: Final = "-c jit=off -c statement_timeout=0"
 """No synchronous_commit here: monitoring must see the value that clients get."""
@@ -45,7 +44,7 @@ class Session:
             return await asyncio.shield(self._running)
         except psycopg.Error as error:
             self.close()
-            raise Unavailable(f"{self.address}: {one_line(error)}") from None
+            raise unavailable(self.address, error) from None
         except asyncio.CancelledError:
             self.close()
             raise

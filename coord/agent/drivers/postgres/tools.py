@@ -8,6 +8,7 @@ from coord.agent.drivers.data_directory import DataDirectory, run_tool
 from coord.agent.drivers.postgres.binaries import find_programs
 from coord.agent.drivers.postgres.connections import CONNECT_S
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import Unavailable
 
@@ -17,12 +18,12 @@ log = logging.getLogger("coord.agent")
 @dataclass(frozen=True, slots=True)
 class Result:
     program: str
-    status: str
+    status: ExitStatus
     output: str
 
     @property
     def failed(self) -> bool:
-        return self.status != "exit code 0"
+        return not self.status.succeeded
 
     def check(self) -> str:
         """Returns the output, or raises Unavailable."""
