@@ -14,7 +14,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.requirements import unavailable
-from tools.harness.databases import DATABASES, Cluster, bin_dir
+from tools.harness.databases import Cluster
+from tools.harness.servers import DATABASES, bin_dir
 
 
 def pytest_generate_tests(metafunc):

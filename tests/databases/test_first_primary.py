@@ -3,7 +3,8 @@
 import pytest
 
 from tests.support.databases.mysql import replicate, start_without_agent
-from tools.harness.databases import GROUP, wait_for
+from tools.harness.databases import wait_for
+from tools.harness.servers import GROUP
 from tools.harness.unmanaged_postgres import base_backup, initdb, running
 
 

@@ -5,7 +5,8 @@ import shutil
 import pytest
 
 from tools.chaos.databases.crash_campaign import reboot
-from tools.harness.databases import GROUP, SQL_ERRORS, wait_for
+from tools.harness.databases import SQL_ERRORS, wait_for
+from tools.harness.servers import GROUP
 
 pytestmark = pytest.mark.matrix
 

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
+from tools.harness.group import until
 from tools.harness.mysql import MariaDbGroup, MysqlPaymentClient
-from tools.harness.postgres import until
 
 
 class Pair(MariaDbGroup):
@@ -108,10 +108,10 @@ async def test_a_standby_that_cannot_apply_what_it_received_is_not_promoted() ->
 class GroupWithNofailover(MariaDbGroup):
     """db-3 may not be primary."""
 
-    async def start(self, name: str) -> None:
-        never = "true" if name == "db-3" else "false"
-        self.agent = MariaDbGroup.agent.replace("[member]", f"[member]\nnofailover = {never}")
-        await super().start(name)
+    def tables(self, name):
+        tables = super().tables(name)
+        tables["member"]["nofailover"] = name == "db-3"
+        return tables
 
 
 @pytest.mark.needs("mariadb")

@@ -2,8 +2,9 @@
 
 import pytest
 
-from tools.harness.mysql import NO_MYSQL, MysqlGroup, MysqlPaymentClient, find_mysql_bin_dir
-from tools.harness.postgres import until
+from tools.harness.group import until
+from tools.harness.mysql import NO_MYSQL, MysqlGroup, MysqlPaymentClient
+from tools.harness.servers import bin_dir
 
 WAITING = (
     "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'"
@@ -14,7 +15,7 @@ class Pair(MysqlGroup):
     members = ("db-1", "db-2")
 
 
-@pytest.mark.skipif(not find_mysql_bin_dir(), reason=NO_MYSQL)
+@pytest.mark.skipif(not bin_dir("mysql"), reason=NO_MYSQL)
 async def test_acknowledged_commits_are_kept_and_unreplicated_ones_are_discarded() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()

@@ -10,7 +10,8 @@ from contextlib import ExitStack, suppress
 import psycopg
 import pytest
 
-from tools.harness.databases import GROUP, wait_for
+from tools.harness.databases import wait_for
+from tools.harness.servers import GROUP
 
 pytestmark = pytest.mark.databases("postgres")
 

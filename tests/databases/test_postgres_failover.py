@@ -5,19 +5,20 @@ import time
 
 import pytest
 
+from tools.harness.group import MEMBERS, until
 from tools.harness.haproxy import haproxy
-from tools.harness.postgres import AGENT, MEMBERS, PostgresGroup, until
+from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
 
 
 class QuietGroup(PostgresGroup):
     """Standbys send no status updates while they receive no new WAL."""
 
-    agent = AGENT.replace(
-        "options = [",
-        'options = ["wal_sender_timeout=1min", "wal_receiver_timeout=1min", '
-        '"wal_receiver_status_interval=1min", ',
-    )
+    def tables(self, name):
+        tables = super().tables(name)
+        quiet = ("wal_sender_timeout", "wal_receiver_timeout", "wal_receiver_status_interval")
+        tables["postgres"]["options"] += [f"{option}=1min" for option in quiet]
+        return tables
 
 
 @pytest.mark.needs("postgres", "haproxy")

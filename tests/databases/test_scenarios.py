@@ -9,7 +9,8 @@ import pytest
 from tests.support.releases.recordings import RELEASES
 from tools.chaos.databases import crash_campaign
 from tools.chaos.databases.crash_campaign import reboot
-from tools.harness.databases import GROUP, SQL_ERRORS, wait_for
+from tools.harness.databases import SQL_ERRORS, wait_for
+from tools.harness.servers import GROUP
 
 
 @pytest.fixture

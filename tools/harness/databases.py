@@ -1,23 +1,20 @@
 """One coordinator node and hosts with real database servers, for tests and campaigns.
 
-    with Cluster("mariadb", synchronous="strict") as cluster:
-        cluster.bootstrap(cluster.a, cluster.b)
-        cluster.a.insert(10)
-        cluster.a.crash()
-        wait_for(cluster.b.writable)
-
-PG_BIN and MYSQL_BIN select the server binaries.
+with Cluster("mariadb", synchronous="strict") as cluster:
+    cluster.bootstrap(cluster.a, cluster.b)
+    cluster.a.insert(10)
+    cluster.a.crash()
+    wait_for(cluster.b.writable)
 """
 
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -25,42 +22,26 @@ from typing import Any, Self, TypeVar
 import psycopg
 import pymysql
 
-from coord.agent.drivers.postgres.settings import newest_programs
 from coord.daemon.local import _ENDS_WITH_PARENT, BLOCK, LOOPBACK, _reserve_ports
 from tools import polling
+from tools.harness.processes import kill_with_descendants, live_processes
+from tools.harness.servers import (
+    GROUP,
+    SMALL_SERVER,
+    Tables,
+    agent_tables,
+    bin_dir,
+    toml_keys,
+    write_agent_files,
+)
 
-DATABASES = ("postgres", "mariadb", "mysql")
-GROUP = "orders"
 TIMEOUT_S = 75.0
 POLL_S = 0.2
 SQL_ERRORS = (psycopg.Error, pymysql.Error, OSError)
-SMALL_SERVER = {
-    "postgres": ("shared_buffers=16MB", "fsync=off", "unix_socket_directories="),
-    "mariadb": ("innodb-buffer-pool-size=16M", "innodb-log-file-size=8M"),
-    "mysql": ("innodb-buffer-pool-size=32M", "innodb-redo-log-capacity=16M"),
-}
 
 T = TypeVar("T")
 Process = subprocess.Popen[bytes]
 Result = subprocess.CompletedProcess[str]
-
-
-def bin_dir(database: str) -> Path | None:
-    """Return the directory with the database's binaries, or None if it is not installed."""
-    if database == "postgres":
-        return Path(os.environ["PG_BIN"]) if os.environ.get("PG_BIN") else newest_programs()
-    if database == "mariadb":
-        found = shutil.which("mariadb-install-db")
-        return Path(found).parent if found else None
-    if os.environ.get("MYSQL_BIN"):
-        return Path(os.environ["MYSQL_BIN"])
-    for found in (f"{sys.prefix}/mysql/bin/mysqld", shutil.which("mysqld") or ""):
-        # MariaDB installs a link named mysqld. The server's user must be able to run the binary.
-        server = Path(found).resolve()
-        genuine = server.name == "mysqld" and server.exists()
-        if genuine and all(path.stat().st_mode & 1 for path in (server, *server.parents)):
-            return server.parent
-    return None
 
 
 def wait_for(condition: Callable[[], T | None], what: str = "", timeout: float = TIMEOUT_S) -> T:
@@ -71,43 +52,12 @@ def wait_for(condition: Callable[[], T | None], what: str = "", timeout: float =
 
 
 def kill_trees(*processes: Process | None) -> None:
-    """Kill processes and their descendants. All are stopped first, so that none can react."""
+    """Kill processes and their descendants, and wait until they have exited."""
     running = [one for one in processes if one is not None and one.poll() is None]
-    stopped: set[int] = set()
-    found = {process.pid for process in running}
-    while found:
-        _signal(found, signal.SIGSTOP)
-        stopped |= found
-        found = {pid for pid, parent in _live_processes().items() if parent in stopped} - stopped
-    _signal(stopped, signal.SIGKILL)
+    killed = kill_with_descendants(process.pid for process in running)
     for process in running:
         process.wait()
-    wait_for(lambda: stopped.isdisjoint(_live_processes()), "killed processes exit")
-
-
-def _signal(pids: set[int], number: signal.Signals) -> None:
-    for pid in pids:
-        with suppress(ProcessLookupError):
-            os.kill(pid, number)
-
-
-def _live_processes() -> dict[int, int]:
-    """Map each pid to its parent's. A zombie counts for as long as it has other threads."""
-    parents = {}
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError, IndexError):
-            fields = Path("/proc", pid, "stat").read_bytes().rpartition(b")")[2].split()
-            if fields[0] != b"Z" or int(fields[17]) > 1:
-                parents[int(pid)] = int(fields[1])
-    return parents
-
-
-def _toml(table: Mapping[str, Any]) -> str:
-    return "".join(
-        f"{key} = {json.dumps(value, default=str)}\n"
-        for key, value in table.items()
-        if value is not None
-    )
+    wait_for(lambda: killed.isdisjoint(live_processes()), "killed processes exit")
 
 
 def http_status(address: str, path: str) -> int:
@@ -130,7 +80,7 @@ class Host:
         """Server options, NAME=VALUE."""
         self.settings: dict[str, Any] = {}
         """Keys of the database's table in agent.toml. None removes a key."""
-        self.tables: dict[str, dict[str, Any]] = {"member": {}, "agent": {}}
+        self.tables: Tables = {"member": {}, "agent": {}}
         """Keys of the other tables."""
         self.env = {"TMPDIR": str(self.home)}
         self.prefix: list[str] = []
@@ -143,25 +93,21 @@ class Host:
     def configure(self) -> list[str]:
         """Write agent.toml and return the agent's command line."""
         cluster = self.cluster
-        member = {"group": GROUP, "id": self.name, "address": self.address}
-        database = {
-            "data": self.data,
-            "programs": None if cluster.database == "mariadb" else cluster.bin,
-            "password_file": "password",
-            "listen": LOOPBACK,
-            "synchronous": cluster.synchronous,
-            "options": [*cluster.options, *self.options],
-        }
-        tables = {
-            **self.tables,
-            "member": {**member, "endpoints": [cluster.api], **self.tables["member"]},
-            "agent": {"state": "state", **self.tables["agent"]},
-            cluster.database: {**database, **cluster.settings, **self.settings},
-        }
-        config = self.home / "agent.toml"
-        config.write_text("".join(f"[{name}]\n{_toml(keys)}" for name, keys in tables.items()))
-        (self.home / "password").write_text(cluster.password)
-        return [sys.executable, "-m", "coord.agent.main", "--config", str(config)]
+        tables = agent_tables(
+            cluster.database,
+            self.name,
+            self.address,
+            data=self.data,
+            programs=None if cluster.database == "mariadb" else cluster.bin,
+            listen=LOOPBACK,
+            synchronous=cluster.synchronous,
+            options=[*cluster.options, *self.options],
+        )
+        tables["member"]["endpoints"] = [cluster.api]
+        for name, keys in self.tables.items():
+            tables[name] = tables.get(name, {}) | keys
+        tables[cluster.database] |= cluster.settings | self.settings
+        return write_agent_files(self.home, tables, cluster.password)
 
     def start(self) -> None:
         self.process = self.cluster.spawn(self.name, *self.prefix, *self.configure(), env=self.env)
@@ -273,6 +219,8 @@ class Cluster:
         self.synchronous = synchronous
         self.password = "only-for-tests"
         self.options = list(SMALL_SERVER[database])
+        if database == "postgres":
+            self.options.append("fsync=off")
         self.settings: dict[str, Any] = {}
         self.connect_arguments: dict[str, Any] = {}
         self.account = "postgres" if database == "postgres" else "mysql"
@@ -287,9 +235,9 @@ class Cluster:
         peer, self.api, self.http = (f"{LOOPBACK}:{self.free_port()}" for _ in range(3))
         node = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
         (self.dir / "cluster.toml").write_text(
-            f'[cluster]\nname = "test-{first}"\n[[node]]\n{_toml(node)}'
+            f'[cluster]\nname = "test-{first}"\n[[node]]\n{toml_keys(node)}'
             '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
-            + _toml({"name": GROUP, "lease": "6s", "by_progress": True, **group})
+            + toml_keys({"name": GROUP, "lease": "6s", "by_progress": True, **group})
         )
         self.hosts = [Host(self, f"db-{letter}") for letter in "abc"]
         self.a, self.b, self.c = self.hosts

@@ -7,7 +7,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from coord.daemon.local import LOOPBACK, spawn
-from tools.harness.postgres import MEMBERS, PASSWORD, PostgresGroup
+from tools.harness.group import MEMBERS, PASSWORD
+from tools.harness.postgres import PostgresGroup
 
 SHIPPED = Path(__file__).parents[2] / "deploy/haproxy/haproxy.cfg"
 HAPROXY = "/usr/sbin/haproxy"

@@ -1,66 +1,31 @@
-"""Three MariaDB or MySQL servers with their agents on this machine, and a client that writes.
-
-It extends the PostgreSQL harness with what is specific to these servers.
-"""
+"""A `DatabaseGroup` of MariaDB or MySQL servers, and a client that writes."""
 
 import asyncio
-import os
-import shutil
-import sys
 import time
 from contextlib import suppress
-from pathlib import Path
 
 import pymysql
 
 from coord.daemon.local import LOOPBACK
-from tools.harness.postgres import PASSWORD, PostgresGroup, until
+from tools.harness.group import PASSWORD, DatabaseGroup, until
+from tools.harness.servers import Tables, bin_dir
 
-AGENT = """
-[member]
-group = "{group}"
-id = "{name}"
-address = "{address}"
-
-[mariadb]
-data = "data"
-password_file = "password"
-first_sql = "first.sql"
-listen = "127.0.0.1"
-synchronous = "{synchronous}"
-options = ["innodb-buffer-pool-size=16M", "innodb-log-file-size=8M", "performance-schema=OFF"]
-
-[agent]
-state = "state"
-"""
 FIRST_SQL = """CREATE DATABASE shop;
 CREATE TABLE shop.payments (id BIGINT PRIMARY KEY);
 """
-MYSQL = str(Path(sys.prefix) / "mysql/bin")
-"""Where scripts/setup installs MySQL if the system has none."""
 NO_MYSQL = "MySQL is not installed: run scripts/setup"
 PAUSE_S = 0.01
 
 
-def find_mysql_bin_dir() -> str:
-    """Return the directory with MySQL's binaries, or "". MariaDB's have the same names."""
-    for found in (f"{MYSQL}/mysqld", shutil.which("mysqld") or ""):
-        server = Path(found).resolve()
-        # The server runs as another user, who needs access to the whole path.
-        paths = (server, *server.parents)
-        if (
-            server.name == "mysqld"
-            and server.exists()
-            and all(os.stat(one).st_mode & 1 for one in paths)
-        ):
-            return str(Path(found).parent)
-    return ""
-
-
-class MariaDbGroup(PostgresGroup):
-    agent = AGENT
+class MariaDbGroup(DatabaseGroup):
+    database = "mariadb"
     first_sql = FIRST_SQL
     clients = "Rpl_semi_sync_master_clients"
+
+    def tables(self, name: str) -> Tables:
+        tables = super().tables(name)
+        tables[self.database]["options"].append("performance-schema=OFF")
+        return tables
 
     def open(self, name: str) -> pymysql.Connection:
         return pymysql.connect(
@@ -110,10 +75,13 @@ class MariaDbGroup(PostgresGroup):
 class MysqlGroup(MariaDbGroup):
     """The same group with MySQL."""
 
-    agent = AGENT.replace("[mariadb]", f'[mysql]\nprograms = "{find_mysql_bin_dir()}"').replace(
-        "innodb-log-file-size=8M", "innodb-redo-log-capacity=16M"
-    )
+    database = "mysql"
     clients = "Rpl_semi_sync_source_clients"
+
+    def tables(self, name: str) -> Tables:
+        tables = super().tables(name)
+        tables["mysql"]["programs"] = bin_dir("mysql")
+        return tables
 
     def is_replicating(self, name: str) -> bool:
         # Replica_IO_Running and Replica_SQL_Running.

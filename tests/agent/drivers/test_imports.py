@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.requirements import require
-from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
+from tools.harness.mysql import NO_MYSQL
+from tools.harness.servers import bin_dir
 
 LATE_IMPORTS = """
 import asyncio, sys
@@ -32,7 +33,7 @@ def test_the_spare_agent_has_imported_all_driver_code(tmp_path: Path, kind: str)
     """After an upgrade, a late import would mix code from two versions."""
     where = ""
     if kind == "mysql":
-        where = f'programs = "{find_mysql_bin_dir() or pytest.skip(NO_MYSQL)}"\n'
+        where = f'programs = "{bin_dir(kind) or pytest.skip(NO_MYSQL)}"\n'
     else:
         require(kind)
     (tmp_path / "password").write_text("secret")

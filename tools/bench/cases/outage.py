@@ -33,8 +33,9 @@ from coord.errors import CoordError, Unavailable
 from coord.system import SystemClock
 from tools.bench.report import print_progress
 from tools.harness import service, workload
-from tools.harness.postgres import AGENT, GROUP, PostgresGroup
+from tools.harness.postgres import PostgresGroup
 from tools.harness.secure_cluster import SecureCluster
+from tools.harness.servers import GROUP, Tables
 from tools.harness.service import ServiceClient, ServiceGroup, start_service
 from tools.harness.workload import PaymentClient
 
@@ -81,11 +82,11 @@ class Database(PostgresGroup):
         self.secure = SecureCluster(self.folder / "nodes", settings)
         return self.secure
 
-    async def start(self, name: str) -> None:
-        credentials = f'ca = "{self.secure.ca}"\ntoken = "{self.secure.tokens["member"]}"\n'
-        self.agent = AGENT.replace("[member]\n", f"[member]\n{credentials}")
-        self.agent += f'[http]\nlisten = "127.0.0.1:{self.http[name]}"\n'
-        await super().start(name)
+    def tables(self, name: str) -> Tables:
+        tables = super().tables(name)
+        tables["member"] |= {"ca": self.secure.ca, "token": self.secure.tokens["member"]}
+        tables["http"] = {"listen": f"127.0.0.1:{self.http[name]}"}
+        return tables
 
     async def _get_promotable(self) -> set[str]:
         if self._sync_state is None:

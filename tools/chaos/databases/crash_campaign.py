@@ -22,7 +22,8 @@ from functools import partial
 from itertools import count, permutations
 
 from coord.agent.drivers import continuity
-from tools.harness.databases import DATABASES, SQL_ERRORS, Cluster, Host, bin_dir, wait_for
+from tools.harness.databases import SQL_ERRORS, Cluster, Host, wait_for
+from tools.harness.servers import DATABASES, bin_dir
 
 EVENTS = ("primary", "standby", "outage", "failover-outage")
 

@@ -10,8 +10,8 @@ import sys
 from contextlib import suppress
 
 from tools.chaos.network import run
+from tools.harness.group import MEMORY
 from tools.harness.mysql import MariaDbGroup, MysqlGroup, MysqlPaymentClient
-from tools.harness.postgres import MEMORY
 
 DISK = "700m"
 BLOCK = 1 << 20

@@ -37,7 +37,8 @@ from itertools import pairwise
 from tools.chaos.databases.postgres_testbed import PostgresTestbed
 from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 from tools.chaos.network import run
-from tools.harness.postgres import MEMBERS, MEMORY, PostgresGroup
+from tools.harness.group import MEMBERS, MEMORY
+from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
 
 MODULE = "tools.chaos.databases.postgres_campaign"

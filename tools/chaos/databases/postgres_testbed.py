@@ -11,7 +11,9 @@ from pathlib import Path
 
 from coord.daemon.local import LocalCluster, Place
 from tools.chaos.network import Host, LinkConditions, Network, run
-from tools.harness.postgres import AGENT, MEMBERS, PostgresGroup
+from tools.harness.group import MEMBERS
+from tools.harness.postgres import PostgresGroup
+from tools.harness.servers import Tables
 
 DISK = "600m"
 """Enough for a database and its copy during a clone."""
@@ -26,11 +28,13 @@ class PostgresTestbed(PostgresGroup):
     A client on the same host can therefore detect that an isolated server still accepts writes.
     """
 
-    agent = AGENT.replace(
-        '"unix_socket_directories="',
-        '"unix_socket_directories={home}/sockets", "wal_keep_size=64MB", "max_wal_size=64MB", '
-        '"min_wal_size=32MB", "max_slot_wal_keep_size=128MB"',
-    )
+    def tables(self, name: str) -> Tables:
+        tables = super().tables(name)
+        options = tables["postgres"]["options"]
+        options.remove("unix_socket_directories=")
+        options += [f"unix_socket_directories={self.folder / name}/sockets", "wal_keep_size=64MB"]
+        options += ["max_wal_size=64MB", "min_wal_size=32MB", "max_slot_wal_keep_size=128MB"]
+        return tables
 
     def make_cluster(self, settings: str, nodes: int) -> LocalCluster:
         self._network = Network(self.folder, 0)
