@@ -9,8 +9,9 @@ import asyncio
 import sys
 import time
 
+from coord.daemon.local import LOOPBACK
 from tools.harness.haproxy import haproxy
-from tools.harness.postgres import PostgresGroup
+from tools.harness.postgres import PASSWORD, PostgresGroup
 from tools.harness.workload import PaymentClient
 
 PAUSE_S = 1.0
@@ -41,14 +42,25 @@ async def run_demo(*, keep: bool) -> bool:
             if event.startswith("host"):
                 await group.restart_host(primary)
         await group.wait_until_healthy()
-        if keep:
-            nodes = " ".join(f"http://{node.http}/" for node in group.cluster.nodes.values())
-            print(f"\nstill running until Ctrl-C. Dashboards: {nodes}\npsql '{dsn}'", flush=True)
-            await asyncio.Event().wait()
         await client.stop()
         lost = await client.lost()
-    print(f"\npayments acknowledged: {len(client.payments)}, lost: {len(lost)}")
+        print(f"\npayments acknowledged: {len(client.payments)}, lost: {len(lost)}", flush=True)
+        if keep:
+            print_access(group)
+            await asyncio.Event().wait()
     return not lost
+
+
+def print_access(group: PostgresGroup) -> None:
+    nodes = " ".join(f"http://{node.http}/" for node in group.cluster.nodes.values())
+    print(
+        f"\nstill running until Ctrl-C. Dashboards: {nodes}\n"
+        "For coordctl and psql, paste this into another terminal:\n\n"
+        f"export DEMO={group.folder} COORD_ENDPOINTS={','.join(group.cluster.endpoints)}\n"
+        f"export PGHOST={LOOPBACK} PGPORT={group.free_port} PGDATABASE=postgres\n"
+        f"export PGUSER=coord PGPASSWORD={PASSWORD}",
+        flush=True,
+    )
 
 
 def main() -> None:
