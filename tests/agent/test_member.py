@@ -14,6 +14,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
+from tools.polling import eventually
 
 
 class FakeDriver(HookDriver, DatabaseDriver):
@@ -75,18 +76,18 @@ async def running(cluster, folder, driver, clock):
         await task
 
 
-async def test_waiting_and_a_long_recovery_are_not_failures(cluster, tmp_path, until, caplog):
+async def test_waiting_and_a_long_recovery_are_not_failures(cluster, tmp_path, caplog):
     driver = FakeDriver(outages=3, recovery_steps=7)
     async with running(cluster, tmp_path, driver, SystemClock()) as agent:
-        await until(lambda: agent.condition().serving)
+        await eventually(lambda: agent.condition().serving)
     assert "waiting: no node answers" in caplog.text
     assert "restarts in place" not in caplog.text
 
 
-async def test_the_condition_reads_the_lease_clock_directly(cluster, tmp_path, until):
+async def test_the_condition_reads_the_lease_clock_directly(cluster, tmp_path):
     clock = SkippingClock()
     async with running(cluster, tmp_path, FakeDriver(), clock) as agent:
-        await until(lambda: agent.condition().serving)
+        await eventually(lambda: agent.condition().serving)
         clock.skipped_ms = 60_000
         condition = agent.condition()
         assert not any((condition.serving, condition.leader, condition.replica))

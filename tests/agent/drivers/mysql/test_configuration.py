@@ -14,24 +14,11 @@ from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections
 from coord.agent.drivers.mysql.options import parse
 from coord.agent.drivers.mysql.preflight import preflight
-from coord.agent.drivers.mysql.settings import Mysql
-from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import ConfigError, Unavailable
+from tests.support.agent.mysql import mysql
 
 ADMIN = shutil.which("mariadb-admin")
 needs_mariadb = pytest.mark.skipif(not ADMIN, reason="MariaDB is not installed")
-
-
-def mysql(data, **more):
-    login = {"account": "", "role": "coord", "password": "pw", "host": "127.0.0.1", "port": 1}
-    return Mysql(
-        data=data,
-        programs=data,
-        listen="*",
-        synchronous_mode=SynchronousMode.STRICT,
-        **login,
-        **more,
-    )
 
 
 def mariadb(directory, port=1, **keys):

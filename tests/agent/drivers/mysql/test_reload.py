@@ -8,7 +8,7 @@ from coord.agent.drivers.mysql.configuration import INIT_FILE, PID_FILE
 from coord.agent.drivers.mysql.mysql import MysqlDriver
 from coord.agent.settings import Identity
 from coord.system import SystemClock
-from tests.agent.drivers.mysql.test_configuration import mysql
+from tests.support.agent.mysql import mysql
 
 
 @pytest.mark.parametrize("running", [True, False])

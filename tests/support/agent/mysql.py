@@ -1,0 +1,16 @@
+"""The settings of a MySQL server that is never started."""
+
+from coord.agent.drivers.mysql.settings import Mysql
+from coord.agent.drivers.settings import SynchronousMode
+
+
+def mysql(data, **more):
+    login = {"account": "", "role": "coord", "password": "pw", "host": "127.0.0.1", "port": 1}
+    return Mysql(
+        data=data,
+        programs=data,
+        listen="*",
+        synchronous_mode=SynchronousMode.STRICT,
+        **login,
+        **more,
+    )
