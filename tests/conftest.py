@@ -1,4 +1,11 @@
-"""Applies the `needs` marker. See tests/support/requirements.py."""
+"""The option --fast, and the markers that it selects by.
+
+`needs` is explained in tests/support/requirements.py. `slow` marks a test that starts nodes, agents
+or servers as processes, takes more than about half a second, or uses a package that the extra
+`test` lacks.
+"""
+
+import re
 
 import pytest
 
@@ -6,6 +13,26 @@ import pytest
 pytest.register_assert_rewrite("tests.support")
 
 from tests.support.requirements import require  # noqa: E402
+
+FAST = "not slow and not needs"
+SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--fast", action="store_true", help=f"select only tests that are {FAST}")
+
+
+def pytest_configure(config):
+    if config.getoption("fast"):
+        selected = config.option.markexpr
+        config.option.markexpr = f"({selected}) and {FAST}" if selected else FAST
+
+
+def pytest_ignore_collect(collection_path, config):
+    """--fast does not even import a slow module, which saves its time and its dependencies."""
+    if config.getoption("fast") and collection_path.match("test_*.py"):
+        return bool(SLOW_MODULE.search(collection_path.read_text())) or None
+    return None
 
 
 def pytest_runtest_setup(item):

@@ -1,4 +1,4 @@
-"""Fixtures: an HTTP server for a fake node on loopback, and a browser page."""
+"""An HTTP server for a fake node on loopback."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 import aiohttp
 import pytest
-from playwright.async_api import Page, async_playwright, expect
 
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Authorizer
@@ -14,11 +13,7 @@ from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import OperatorSessions
-from tests.support.requirements import find_program, require
 from tests.support.web.fake_node import FakeApi, FakeNode
-
-BROWSER_TIMEOUT_MS = 45_000
-"""Generous, because Chromium is slow on a loaded machine."""
 
 
 @dataclass
@@ -68,19 +63,3 @@ async def _serving(
 @pytest.fixture
 def serving() -> Serving:
     return _serving
-
-
-@pytest.fixture
-async def page() -> AsyncIterator[Page]:
-    """A page in the system's Chromium. An uncaught JavaScript exception fails the test."""
-    require("chromium")
-    expect.set_options(timeout=BROWSER_TIMEOUT_MS)
-    async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=find_program("chromium"))
-        page = await browser.new_page()
-        page.set_default_timeout(BROWSER_TIMEOUT_MS)
-        exceptions = []
-        page.on("pageerror", lambda error: exceptions.append(error))
-        yield page
-        await browser.close()
-    assert not exceptions

@@ -1,12 +1,36 @@
 """The dashboard in a real browser, driven by Playwright."""
 
 import re
+from collections.abc import AsyncIterator
 
-from playwright.async_api import expect
+import pytest
+from playwright.async_api import Page, async_playwright, expect
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.errors import Conflict, OutcomeUnknown, Unavailable
 from coord.wire.api import duration_to_proto, timestamp_to_proto
+from tests.support.requirements import find_program, require
+
+pytestmark = pytest.mark.slow
+
+BROWSER_TIMEOUT_MS = 45_000
+"""Generous, because Chromium is slow on a loaded machine."""
+
+
+@pytest.fixture
+async def page() -> AsyncIterator[Page]:
+    """A page in the system's Chromium. An uncaught JavaScript exception fails the test."""
+    require("chromium")
+    expect.set_options(timeout=BROWSER_TIMEOUT_MS)
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=find_program("chromium"))
+        page = await browser.new_page()
+        page.set_default_timeout(BROWSER_TIMEOUT_MS)
+        exceptions = []
+        page.on("pageerror", lambda error: exceptions.append(error))
+        yield page
+        await browser.close()
+    assert not exceptions
 
 
 def member(name, *slots, **fields):
