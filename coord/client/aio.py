@@ -98,8 +98,18 @@ class Member(MemberAliases):
         host_clock: str = "",
         cluster: str = "",
     ) -> None:
-        """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
+        """`member` is the member's id, which must be unique in `group`.
 
+        - `endpoints` are the nodes' gRPC addresses, as a list or separated by commas. The default
+          is the environment variable COORD_ENDPOINTS.
+        - `address` is where clients reach this member. coord only passes it on, as it does
+          `labels`.
+        - `priority` ranks otherwise equal members: the highest becomes primary. `zone` and `region`
+          say where the member runs, for drains and the group's `zone_preference`. A member with
+          `nofailover` is promoted only if an operator names it.
+        - In an active-active group, a member's share of the slots is proportional to its `weight`,
+          but at most `capacity` slots, unless that is 0.
+        - `open_timeout_ms` is how long `start` waits for a node to answer.
         - `cluster` is the cluster's identity as `coordctl status` shows it, by default the
           environment variable COORD_CLUSTER. Without it, the member stays with the first cluster
           that it reaches, and with a `state_file` also after a restart.
@@ -114,7 +124,7 @@ class Member(MemberAliases):
         - `witness` is the socket of the coord-agent on this host, by default the environment
           variable COORD_WITNESS. With it, a killed process is replaced at once instead of when its
           lease ends (see `register_child`).
-        - `tracker` is for a process that continues another's session (see `handoff.py`).
+        - `clock` and `rng` replace the system's clock and random numbers, for coord's own tests.
         - With `end_stuck_callbacks=False`, code that does not stop is neither cancelled again nor
           ends the process. The member stays out of the group until that code returns.
         - `failsafe_address` (HOST or HOST:PORT) is where the other members reach this one if the

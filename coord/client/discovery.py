@@ -126,6 +126,7 @@ class Client:
         return primary_from_proto(response.slot)
 
     async def members(self, group: str) -> list[MemberStatus]:
+        """Returns the group's members, including those whose session has ended."""
         request = discovery_pb2.ListMembersRequest(group=group)
         response = await self._call("ListMembers", request, discovery_pb2.ListMembersResponse)
         return [member_from_proto(member) for member in response.members]
