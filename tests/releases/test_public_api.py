@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from tests.releases import public_api
+from tests.support.releases import public_api
 from tests.support.releases.recordings import RELEASES
 from tools.reference.public_api import MODULES
 

@@ -28,7 +28,7 @@ def render() -> Iterator[str]:
 def _type(setting: Setting) -> str:
     if setting.kind is SettingKind.CHOICE:
         return code_list(f'"{choice}"' for choice in setting.choices)
-    return setting.kind.value
+    return str(setting.kind.value)
 
 
 def _default(setting: Setting) -> str:
