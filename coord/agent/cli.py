@@ -108,7 +108,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
 async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
     from coord.agent.parent_client import ParentClient
     from coord.agent.runtime import run_agent
-    from coord.limits.fatal_errors import exit_on_fatal_errors
+    from coord.system.fatal_errors import exit_on_fatal_errors
 
     # The parent starts a replacement, which takes over the running programs.
     exit_on_fatal_errors(lambda error: log.critical("the agent exits: %r", error), EXIT_FAILURE)

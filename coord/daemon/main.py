@@ -31,10 +31,10 @@ from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
 from coord.daemon.service_status import report_status
 from coord.errors import ConfigError, CoordError
-from coord.limits.fatal_errors import exit_on_fatal_errors
 from coord.logqueue import stderr
 from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
+from coord.system.fatal_errors import exit_on_fatal_errors
 
 log = logging.getLogger("coord.daemon")
 

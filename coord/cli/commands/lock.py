@@ -23,7 +23,7 @@ from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError, NotFound
-from coord.limits.fatal_errors import exit_on_fatal_errors
+from coord.system.fatal_errors import exit_on_fatal_errors
 
 NOT_ACQUIRED, LOST = 75, 76
 NOT_EXECUTABLE, NOT_FOUND = 126, 127
