@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.config.tables import Table
+from coord.net.addresses import split_host_port
 
 KEEP_REPLACED: Final = 3
 
@@ -83,7 +84,7 @@ def read_database(table: Table, address: str, directory: Path, account: str) -> 
     data = table.text("data")
     if not data:
         table.error("data", "is missing", 'such as "/var/lib/orders"')
-    host, _, port = address.rpartition(":")
+    host, port = split_host_port(address, keep_brackets=True)
     if not host or not port.isdigit():
         table.error("data", "[member] address must be the server's host:port")
         port = "0"

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 import grpc
 import grpc.aio
@@ -10,6 +9,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import About, Check, CheckKind
+from coord.net.addresses import split_address
+from coord.system.process import process_stat
 
 STARTUP_INTERVAL_S = 0.05
 """The check interval until a check first passes, so that a start is not delayed by the configured
@@ -89,8 +90,8 @@ class Checks:
             case CheckKind.PROCESS:
                 return "the process is stopped" if _is_stopped(self._pid) else ""
             case CheckKind.TCP:
-                host, _, port = check.target[0].rpartition(":")
-                _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+                host, port = split_address(check.target[0])
+                _, writer = await asyncio.open_connection(host, port)
                 writer.close()
                 return ""
             case CheckKind.HTTP:
@@ -107,8 +108,7 @@ class Checks:
 
 
 def _is_stopped(pid: int) -> bool:
-    stat = Path(f"/proc/{pid}/stat").read_bytes()
-    return stat.rpartition(b")")[2].split()[0] in (b"T", b"t")
+    return process_stat(pid).state in ("T", "t")
 
 
 async def _check_http(check: Check) -> str:
