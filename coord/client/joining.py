@@ -136,7 +136,9 @@ class Joiner:
 
     def handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
         if self._registration.is_pending(failed.request_id):
-            self.handle_error(BY_REASON.get(failed.reason, CoordError)(failed.message))
+            error = BY_REASON.get(failed.reason, CoordError)(failed.message)
+            error.facts.update(failed.metadata)
+            self.handle_error(error)
 
     def handle_error(self, error: CoordError) -> None:
         """Handles a failure to open a session or a stream."""

@@ -49,14 +49,20 @@ async def observe(pool: ChannelPool, group: str, member: str) -> Observation | N
     return None
 
 
+def _lease_ms_of(refusal: AlreadyExists) -> int:
+    if "lease_ms" in refusal.facts:
+        return int(refusal.facts["lease_ms"])
+    named = re.search(r"lease of (\d+) ms", refusal.message)  # Older nodes send only the text.
+    return int(named[1]) if named else 0
+
+
 class Predecessor:
     """Does no I/O. Times are in ms on the member's clock."""
 
     def __init__(self, now: int, refusal: AlreadyExists, timeout_ms: int) -> None:
         """A process that keeps renewing is given one lease to exit, or `timeout_ms` if that is
         shorter."""
-        named = re.search(r"lease of (\d+) ms", refusal.message)
-        self._lease_ms = int(named[1]) if named else UNKNOWN_LEASE_MS
+        self._lease_ms = _lease_ms_of(refusal) or UNKNOWN_LEASE_MS
         self._timeout_ms = timeout_ms
         self._since_ms = now
         self._last: Observation | None = None

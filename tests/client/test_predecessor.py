@@ -3,7 +3,13 @@
 from coord.client.predecessor import Observation, Predecessor
 from coord.errors import AlreadyExists
 
-REFUSAL = AlreadyExists("member 'a' is live elsewhere; wait until its lease of 6000 ms has run out")
+REFUSAL = AlreadyExists("member 'a' is live elsewhere", lease_ms=6000)
+
+
+def test_the_text_names_the_lease_only_if_the_node_sends_no_value():
+    text = "member 'a' is live elsewhere; wait until its lease of 6000 ms has run out"
+    assert Predecessor(0, AlreadyExists(text), 30_000).retry_ms == 500
+    assert Predecessor(0, AlreadyExists(text, lease_ms=2400), 30_000).retry_ms == 200
 
 
 def test_the_holder_has_one_lease_or_the_open_timeout_to_exit():

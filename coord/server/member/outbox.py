@@ -212,6 +212,7 @@ class Outbox:
             reason=error.reason,
             message=error.message,
             request_id=request.request_id[:TEXT_MAX],
+            metadata={name: value[:TEXT_MAX] for name, value in error.facts.items()},
         )
         self._put(self._lifecycle, Response(open_failed=message))
 

@@ -18,8 +18,9 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session
+from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session, State
 from coord.errors import (
+    AlreadyExists,
     Conflict,
     InvalidArgument,
     NotFound,
@@ -85,7 +86,10 @@ class SessionCommands:
                 await self._report_stopped(
                     opening.group, opening.member, timeout_ms, certificates=certificates
                 )
-        outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
+        try:
+            outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
+        except AlreadyExists as refusal:
+            raise with_lease(refusal, self._coordinator.state, opening) from None
         state = self._coordinator.state
         if outcome.handle != NO_SESSION:
             session = state.sessions.get(outcome.handle)
@@ -303,6 +307,13 @@ class SessionCommands:
         if found is None:
             raise SessionLost("the session has already ended; there is nothing to release")
         return found
+
+
+def with_lease(refusal: AlreadyExists, state: State, opening: Opening) -> AlreadyExists:
+    """Adds the lease of the session that holds the member id, or 0 if it has ended since. The
+    outcome in the log has no facts."""
+    live = state.session_of(opening.group, opening.member)
+    return AlreadyExists(refusal.message, **refusal.facts, lease_ms=live.ttl_ms if live else 0)
 
 
 def is_same_process(existing: Opening | Session, opening: Opening) -> bool:

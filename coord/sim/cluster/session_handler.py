@@ -11,13 +11,13 @@ from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
-from coord.errors import CoordError, SessionLost, error_from_name
+from coord.errors import AlreadyExists, CoordError, SessionLost, error_from_name
 from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
-from coord.server.member.sessions import is_same_process
+from coord.server.member.sessions import is_same_process, with_lease
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
@@ -94,9 +94,14 @@ class SessionHandler(MemberStream):
 
         def answer(result: Outcome | CoordError) -> None:
             error = self._attach(opening, result) if isinstance(result, Outcome) else result
+            if isinstance(error, AlreadyExists):
+                error = with_lease(error, self._node.replica.state, opening)
             if error is not None:
                 failed = member_pb2.OpenFailed(
-                    reason=error.reason, message=error.message, request_id=request.request_id
+                    reason=error.reason,
+                    message=error.message,
+                    request_id=request.request_id,
+                    metadata=error.facts,
                 )
                 self._send(Response(open_failed=failed))
 

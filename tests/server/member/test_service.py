@@ -7,6 +7,9 @@ import grpc
 import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
+from coord.client.aio import Member
+from coord.client.handoff import HandoffTracker
+from coord.errors import AlreadyExists
 from coord.server.admin.switchover import run_switchover
 from tests.support.server.member_stream import SessionClient
 from tests.support.waiting import until
@@ -89,6 +92,17 @@ async def test_a_duplicate_member_id_is_refused_with_the_address_of_the_first(se
         failed = await second.read("open_failed")
         assert failed.reason == "ALREADY_EXISTS"
         assert "10.0.0.1:9001" in failed.message
+
+
+async def test_the_refusal_of_a_duplicate_id_brings_the_lease_to_the_sdk(serving: Any) -> None:
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1200)
+        await env.connect().join("payments", "gateway-1")
+        # With this tracker, as under an agent, the first refusal is raised.
+        endpoint, tracker = f"127.0.0.1:{env.server.port}", HandoffTracker(lambda state: None)
+        with pytest.raises(AlreadyExists) as refused:
+            await Member("payments", "gateway-1", endpoints=endpoint, tracker=tracker).start()
+        assert refused.value.facts["lease_ms"] == "1200"
 
 
 async def test_a_retried_open_gets_the_session_of_the_first_attempt(serving: Any) -> None:
