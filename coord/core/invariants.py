@@ -1,7 +1,6 @@
 """Invariants of the replicated state.
 
-The simulator checks them after every step, and `coordctl verify` checks them on a live cluster.
-Each function returns one message for each violation.
+The simulator checks them at intervals, and `coordctl verify` checks them on a live cluster.
 """
 
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS
@@ -9,7 +8,8 @@ from coord.core.state import Group, State
 
 
 def check(state: State) -> list[str]:
-    """Checks one state. The cost grows with its size, so do not call this for every heartbeat."""
+    """Returns one message for each violation. The cost grows with the size of the state, so do not
+    call this for every heartbeat."""
     violations: list[str] = []
     seen: dict[int, str] = {}
     ceiling = state.settings.epoch << TERM_COUNTER_BITS | state.highest_term
@@ -62,22 +62,3 @@ def _check_failsafe(group: Group) -> list[str]:
         (record.former_wait_ms or not record.former_term, "there is no wait for a former primary"),
     ]
     return [message for valid, message in checks if not valid]
-
-
-def check_step(before: State, after: State) -> list[str]:
-    """Checks a state against a later one: terms only increase, and each term has one owner."""
-    violations: list[str] = []
-    if after.highest_term < before.highest_term:
-        violations.append(
-            f"the highest term fell from {before.highest_term} to {after.highest_term}"
-        )
-    for name, group in before.groups.items():
-        later = after.groups.get(name)
-        if later is None or later.created_at_ms != group.created_at_ms:
-            continue
-        for index, (old, new) in enumerate(zip(group.slots, later.slots, strict=False)):
-            if new.term < old.term and new.term != 0:
-                violations.append(f"{name}/{index}: term fell from {old.term} to {new.term}")
-            if new.term == old.term and old.owner != new.owner and new.owner != NO_SESSION:
-                violations.append(f"{name}/{index}: term {new.term} has two owners")
-    return violations

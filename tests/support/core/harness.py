@@ -8,6 +8,7 @@ from coord.core.commands import Command, Found, Open, PutGroup, Release, Renew, 
 from coord.core.events import Answered, Ended, Event, Opened, Renewed
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import (
+    NO_SESSION,
     GroupName,
     Handle,
     LogIndex,
@@ -71,7 +72,7 @@ class Harness:
                     pass
         self.planner.observe(self.view, events)
         assert invariants.check(self.state) == []
-        assert invariants.check_step(before, self.state) == []
+        assert check_step(before, self.state) == []
         return events
 
     def request(self, command: Command) -> Outcome:
@@ -181,3 +182,22 @@ def set_heirs(cluster: Any, *heirs: str, data: str = "db-1", term: int | None = 
         )
     )
     return outcome
+
+
+def check_step(before: State, after: State) -> list[str]:
+    """Checks a state against a later one: terms only increase, and each term has one owner."""
+    violations: list[str] = []
+    if after.highest_term < before.highest_term:
+        violations.append(
+            f"the highest term fell from {before.highest_term} to {after.highest_term}"
+        )
+    for name, group in before.groups.items():
+        later = after.groups.get(name)
+        if later is None or later.created_at_ms != group.created_at_ms:
+            continue
+        for index, (old, new) in enumerate(zip(group.slots, later.slots, strict=False)):
+            if new.term < old.term and new.term != 0:
+                violations.append(f"{name}/{index}: term fell from {old.term} to {new.term}")
+            if new.term == old.term and old.owner != new.owner and new.owner != NO_SESSION:
+                violations.append(f"{name}/{index}: term {new.term} has two owners")
+    return violations
