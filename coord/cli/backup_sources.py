@@ -6,7 +6,7 @@ from pathlib import Path
 from coord.api.v1 import admin_pb2
 from coord.cli.backup_file import Backup
 from coord.cli.rpc.client import ClusterClient
-from coord.errors import Conflict, CoordError, Unavailable
+from coord.errors import Conflict, CoordError, Unavailable, cause_text
 from coord.wire.states import encode_state
 
 FROM_DISK = "on a stopped node: coordctl backup save FILE --data-dir DIR"
@@ -17,7 +17,7 @@ def from_majority(cluster: ClusterClient) -> Backup:
         response = cluster.call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
     except Unavailable as error:
         raise Unavailable(
-            f"{error.message.partition('; nothing was changed')[0]}. Nothing was saved",
+            f"{cause_text(error)}. Nothing was saved",
             next="start the nodes. If a majority is lost: coordctl backup save FILE --stale\n"
             f"       or, {FROM_DISK}",
         ) from None
@@ -83,7 +83,7 @@ def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
 
 
 def _needed_majority(error: Exception) -> bool:
-    """Only older releases wait for a majority despite `stale`."""
+    """Only older releases wait for a majority despite `stale`, and only their text says so."""
     return "no majority" in str(error)
 
 

@@ -61,8 +61,6 @@ class Result:
     """Safety violations."""
     liveness_failures: list[str] = field(default_factory=list)
     """What had not recovered by the end of the recovery phase."""
-    recovery_s: float = 0
-    """The duration of the recovery phase."""
     faults_in_failsafe: int = 0
     """Faults that were injected while a primary's deadline came from promises."""
     extensions: int = 0
@@ -269,7 +267,6 @@ class Simulation:
         result = Result(seed=self.seed, sparse_faults=self.options.sparse_faults)
         if not violations and until_s is None:
             result.liveness_failures = self._recover(violations)
-            result.recovery_s = self.world.now_us / SECOND - self.options.duration_s
             if self._workload and not (
                 violations or result.liveness_failures or self.options.excess_drift
             ):

@@ -2,7 +2,7 @@
 that opens it. `SharedConnection`, `coord.testing` and the simulator bring their own streams."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Protocol, TypeAlias
 
 import grpc
@@ -29,7 +29,7 @@ OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], No
 OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
-class SessionStream(Protocol):
+class SessionStream(Hashable, Protocol):
     """Passes each message from its node to an `OnMessage`, and its own end to an `OnEnd`."""
 
     endpoint: str

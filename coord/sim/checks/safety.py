@@ -19,8 +19,9 @@ from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, Sl
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
-from coord.engine.interface import Entry
+from coord.engine.interface import Entry, RolledBack
 from coord.engine.raft.validation import entry_at
+from coord.errors import StorageError
 from coord.sim.checks.elections import ElectionChecker
 from coord.sim.checks.failsafe import FailsafeChecker
 from coord.sim.checks.grants import GrantChecker
@@ -109,10 +110,10 @@ class SafetyChecker:
 
     # ---- nodes ----
 
-    def stopped(self, node: SimNode, reason: str) -> None:
+    def stopped(self, node: SimNode, error: StorageError) -> None:
         if self.trace is not None:
-            self.trace(f"{node.name} stops: {reason.split('. ')[0]}")
-        if "rolled back" in reason and node.status not in (DAMAGED, ROLLED_BACK):
+            self.trace(f"{node.name} stops: {error.message.split('. ')[0]}")
+        if isinstance(error, RolledBack) and node.status not in (DAMAGED, ROLLED_BACK):
             self.fail(f"{node.name} lost acknowledged entries although its disk was intact")
 
     def started(self, node: SimNode) -> None:

@@ -49,7 +49,7 @@ class NodeWatcher(Protocol):
 
     def started(self, node: "SimNode") -> None: ...
 
-    def stopped(self, node: "SimNode", reason: str) -> None: ...
+    def stopped(self, node: "SimNode", error: StorageError) -> None: ...
 
     def leads(self, node: "SimNode", raft_term: int) -> None: ...
 
@@ -264,7 +264,7 @@ class SimNode:
         if isinstance(error, PowerLoss):
             self.crash(power=True)
         elif isinstance(error, StorageError):
-            self._watcher.stopped(self, error.message)
+            self._watcher.stopped(self, error)
             self.crash(power=False)
             if isinstance(error, RolledBack) and quarantine.store_finding(self.disk, error):
                 self._rejected_disk = self.disk

@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import Any
 
 from coord.core.ids import NodeName
+from coord.core.nodes import Node
 from coord.daemon import quarantine
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.raft import stepper, validation
@@ -166,8 +167,13 @@ def emptied_disk_admitted(patches: Patches) -> None:
     def check_peer(
         original: Callable[..., Any], self: JoinGuard, peer: Any, hello: Any
     ) -> str | None:
-        reason: str | None = original(self, peer, hello)
-        return None if reason and "another data directory" in reason else reason
+        """Each peer seems to have the data directory that is on record for it."""
+        seen = peer_pb2.Hello()
+        seen.CopyFrom(hello)
+        listed = self.roster.node(peer) or Node(name=peer)
+        seen.incarnation = self.incarnation(listed) or hello.incarnation
+        reason: str | None = original(self, peer, seen)
+        return reason
 
     patches.wrap(JoinGuard, "check_peer", check_peer)
 
