@@ -72,7 +72,7 @@ class StepDown:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class ReportHealth:
     """Report the member's health to the coordinator."""
 
     healthy: bool
@@ -80,7 +80,7 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True)
-class Log:
+class WriteLog:
     """Write a message to the agent's log."""
 
     text: str
@@ -88,7 +88,15 @@ class Log:
 
 
 Action: TypeAlias = (
-    SetKillDeadline | Start | Stop | ChangeRole | Interrupt | Stopped | StepDown | Report | Log
+    SetKillDeadline
+    | Start
+    | Stop
+    | ChangeRole
+    | Interrupt
+    | Stopped
+    | StepDown
+    | ReportHealth
+    | WriteLog
 )
 Apply: TypeAlias = Callable[[list[Action]], None]
 """Executes the actions that the supervisor has returned for an event."""

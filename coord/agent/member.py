@@ -14,20 +14,20 @@ from coord.agent.actions import (
     Action,
     ChangeRole,
     Interrupt,
-    Log,
-    Report,
+    ReportHealth,
     SetKillDeadline,
     Start,
     StepDown,
     Stop,
     Stopped,
+    WriteLog,
 )
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver
 from coord.agent.failsafe import FailsafeState
 from coord.agent.handoff import AgentHandoff, HandoffWriter
-from coord.agent.health.condition import Condition
-from coord.agent.membership import FATAL_JOIN_ERRORS, Membership
+from coord.agent.health.condition import MemberCondition
+from coord.agent.membership import FATAL_JOIN_ERRORS, GroupMembership
 from coord.agent.pending_settings import PendingSettings, fixed_settings
 from coord.agent.polling import DriverPoller
 from coord.agent.process.guardian_client import GuardianClient, Handoff
@@ -81,7 +81,7 @@ class ManagedMember:
             failsafe=self._failsafe,
             replication=lambda: self._poller.replication(),
         )
-        self._membership = Membership(
+        self._membership = GroupMembership(
             settings,
             connection,
             processes,
@@ -135,12 +135,12 @@ class ManagedMember:
             if self._timer is not None:
                 self._timer.cancel()
 
-    def condition(self) -> Condition:
+    def condition(self) -> MemberCondition:
         """Reads the lease clock directly, so the result does not depend on a timer having fired."""
         supervisor, member = self._supervisor, self._membership.member
         active, primary = supervisor.active_grant, self._membership.primary()
         leader = active is not None and member.term(active.slot) == active.term
-        return Condition(
+        return MemberCondition(
             leader=leader,
             serving=leader and supervisor.serves(self._now()),
             standby=active is None,
@@ -276,9 +276,9 @@ class ManagedMember:
                 self._membership.confirm_stopped()
             case StepDown(slot):
                 self._membership.step_down(slot)
-            case Report(healthy, detail):
+            case ReportHealth(healthy, detail):
                 self._poller.set_health(healthy, detail)
-            case Log(text, is_error):
+            case WriteLog(text, is_error):
                 log.log(logging.ERROR if is_error else logging.INFO, text)
             case _:
                 assert_never(action)

@@ -31,7 +31,7 @@ SESSION_FILE: Final = "session.json"
 """In the member's state directory. Holds the token with which it resumes its session."""
 
 
-class Membership:
+class GroupMembership:
     """Owns the SDK's member, which is replaced after each failed attempt to join."""
 
     def __init__(

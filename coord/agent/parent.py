@@ -56,7 +56,7 @@ from coord.agent.process.linux import (
     unreaped,
 )
 from coord.agent.process.procfs import kill_tree, orphans
-from coord.agent.process.watchdog import Watchdog
+from coord.agent.process.watchdog import WatchdogDevice
 from coord.logqueue import stderr
 from coord.system import steady_ns
 
@@ -117,7 +117,7 @@ class Parent:
         self._reporters: set[int] = set()
         """The pids of subprocesses that are sending exit reports."""
         self._lock: int | None = None
-        self._watchdog = Watchdog()
+        self._watchdog = WatchdogDevice()
         self._exit_code: int | None = None
         """This process's exit code. Set when shutdown begins."""
 

@@ -7,7 +7,7 @@ from typing import Final
 from coord.agent.actions import Apply
 from coord.agent.drivers.base import DatabaseDriver, Driver
 from coord.agent.handoff import AgentHandoff
-from coord.agent.membership import Membership
+from coord.agent.membership import GroupMembership
 from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import BackgroundTasks
@@ -34,7 +34,7 @@ class DriverPoller:
         supervisor: Supervisor,
         apply: Apply,
         clock: Clock,
-        membership: Membership,
+        membership: GroupMembership,
         program: ProgramRunner,
     ) -> None:
         self._driver = driver

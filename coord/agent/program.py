@@ -8,7 +8,7 @@ from coord.agent.actions import Apply, Grant, RoleChange
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
 from coord.agent.health.checks import Checks
-from coord.agent.membership import Membership
+from coord.agent.membership import GroupMembership
 from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
@@ -37,7 +37,7 @@ class ProgramRunner:
         supervisor: Supervisor,
         apply: Apply,
         clock: Clock,
-        membership: Membership,
+        membership: GroupMembership,
         pending: PendingSettings,
     ) -> None:
         self._settings = settings

@@ -32,14 +32,14 @@ from coord.agent.actions import (
     ChangeRole,
     Grant,
     Interrupt,
-    Log,
-    Report,
+    ReportHealth,
     RoleChange,
     SetKillDeadline,
     Start,
     StepDown,
     Stop,
     Stopped,
+    WriteLog,
 )
 from coord.ports import MemberMs
 
@@ -367,10 +367,12 @@ class Supervisor:
                 self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
                 actions = self._step_down(f"on_promote failed: {detail}")
             case RoleChange.DEMOTE if not good:
-                actions = [Log(f"on_demote failed, stopping the program: {detail}", is_error=True)]
+                actions = [
+                    WriteLog(f"on_demote failed, stopping the program: {detail}", is_error=True)
+                ]
                 actions += self._stop("on_demote failed")
             case RoleChange.STANDBY if not good:
-                actions = [Log(f"on_standby failed: {detail}", is_error=True)]
+                actions = [WriteLog(f"on_standby failed: {detail}", is_error=True)]
         return actions + self._reconcile(now)
 
     def leave(self, now: MemberMs) -> list[Action]:
@@ -499,7 +501,7 @@ class Supervisor:
             return [Start(self.active_grant)]
         if self.problem and self._recovered(now):
             self.problem = ""
-            return [Report(True)]
+            return [ReportHealth(True)]
         if self.phase != Phase.READY or not self._joined:
             return []
         if self.active_grant is not None and not self._serving:
@@ -539,7 +541,7 @@ class Supervisor:
             delay_ms = 0 if self._failures == 1 else RESTART_DELAY_MS << min(self._failures - 2, 16)
             self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
             which = f"restart {self._failures} of {self.rules.restarts}"
-            return [Log(f"{reason}; {which}", is_error=True)]
+            return [WriteLog(f"{reason}; {which}", is_error=True)]
         self._resume_ms = now + min(UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS)
         return self._step_down(f"{reason}; {self.rules.restarts} restarts in place are used up")
 
@@ -552,7 +554,7 @@ class Supervisor:
 
     def _step_down(self, reason: str) -> list[Action]:
         self.problem = reason
-        actions: list[Action] = [Log(reason, is_error=True), Report(False, reason)]
+        actions: list[Action] = [WriteLog(reason, is_error=True), ReportHealth(False, reason)]
         if self._granted is not None:
             actions.append(StepDown(self._granted.slot))
         return actions

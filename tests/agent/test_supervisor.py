@@ -11,7 +11,7 @@ from coord.agent.actions import (
     ChangeRole,
     Grant,
     Interrupt,
-    Report,
+    ReportHealth,
     RoleChange,
     SetKillDeadline,
     Start,
@@ -178,12 +178,12 @@ def test_a_program_that_crashes_is_started_again_at_once_and_keeps_the_role() ->
 def test_the_member_steps_down_when_the_restart_budget_is_used_up() -> None:
     harness = primary(always=False, restarts=0)
     assert harness.exit() == [StepDown(0)]
-    assert any(isinstance(action, Report) and not action.healthy for action in harness.done)
+    assert any(isinstance(action, ReportHealth) and not action.healthy for action in harness.done)
     assert harness.do("demoted", FIRST) == [Stopped()]
     assert harness.wait(999) == []
-    assert Report(True) not in harness.done
+    assert ReportHealth(True) not in harness.done
     harness.wait(1)
-    assert harness.done[-1] == Report(True)
+    assert harness.done[-1] == ReportHealth(True)
 
 
 def test_a_program_that_keeps_crashing_is_restarted_with_backoff() -> None:
@@ -279,9 +279,9 @@ def test_a_failed_host_check_causes_a_step_down_without_a_restart() -> None:
     assert harness.alive
     assert not harness.stopping
     harness.wait(60_000)
-    assert Report(True) not in harness.done
+    assert ReportHealth(True) not in harness.done
     harness.do("checked", "gateway", True)
-    assert Report(True) in harness.done
+    assert ReportHealth(True) in harness.done
 
 
 @pytest.mark.parametrize("seed", range(60))
@@ -374,7 +374,7 @@ def test_retries_and_requested_restarts_use_no_budget_and_are_paced():
         assert harness.do("restart", "to rewind") == [Stop("to rewind")]
         assert harness.exit() == []
         assert harness.wait(500) == [Start(None)]
-    assert not any(isinstance(action, Report) for action in harness.done)
+    assert not any(isinstance(action, ReportHealth) for action in harness.done)
 
 
 def test_the_start_timeout_counts_from_the_last_progress():

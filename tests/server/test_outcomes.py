@@ -167,7 +167,7 @@ async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
         identity = SimpleNamespace(
             group="g", endpoints=[cluster.leader.endpoint], tls=None, token="", discover=False
         )
-        client = group_record.SyncState(identity, SystemClock())
+        client = group_record.GroupRecord(identity, SystemClock())
         with pytest.raises(OutcomeUnknown):
             await client.set_promotable(0, 1, "data", ("a",))
         with pytest.raises(Unavailable):

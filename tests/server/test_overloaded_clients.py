@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import coord
-from coord.agent.drivers.group_record import SyncState
+from coord.agent.drivers.group_record import GroupRecord
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable
@@ -80,9 +80,11 @@ async def test_the_agent_records_heirs_with_its_session_id(overloaded):
         identity = SimpleNamespace(
             group="g", endpoints=endpoints, tls=None, token="", discover=True
         )
-        await SyncState(identity, SystemClock(), lambda: PRIMARY).set_promotable(0, 1, "d", ("a",))
+        await GroupRecord(identity, SystemClock(), lambda: PRIMARY).set_promotable(
+            0, 1, "d", ("a",)
+        )
         with pytest.raises(PermissionDenied):
-            await SyncState(identity, SystemClock(), lambda: STANDBY).set_promotable(
+            await GroupRecord(identity, SystemClock(), lambda: STANDBY).set_promotable(
                 0, 1, "d", ("b",)
             )
         assert node.state.groups["g"].heirs == ("a",)

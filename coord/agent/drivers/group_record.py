@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Record
+from coord.agent.drivers.lineage import LineageRecord
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
 from coord.api.v1 import member_pb2
@@ -43,7 +43,7 @@ class GroupState(NamedTuple):
     data: str
     """The identifier of the group's database."""
     promotable: tuple[str, ...]
-    record: Record = Record()
+    record: LineageRecord = LineageRecord()
     has_lineage: bool = False
     """The nodes record lineage and report `forced` (feature level 3)."""
     owner_term: int = 0
@@ -52,7 +52,7 @@ class GroupState(NamedTuple):
     """An operator chose that owner."""
 
 
-class SyncState:
+class GroupRecord:
     """Must be created in a running event loop. Methods raise CoordError."""
 
     def __init__(
@@ -116,7 +116,9 @@ class SyncState:
             raise
         self._pending = (None, "")
 
-    async def record(self, slot: int, data: str, record: Record, *, replaces: str = "") -> None:
+    async def record(
+        self, slot: int, data: str, record: LineageRecord, *, replaces: str = ""
+    ) -> None:
         """Like `set_promotable`, with lineage if the nodes support it. Call `read` first."""
         if not self.has_lineage:
             await self.set_promotable(slot, record.term, data, record.promotable)
@@ -145,7 +147,7 @@ class SyncState:
         self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
             self._sequence = stored.sequence + SEQUENCE_GAP
-        record = Record(promotable=promotable)
+        record = LineageRecord(promotable=promotable)
         if stored.term:
             try:
                 position, confirmed = map(History.decode, (stored.position, stored.confirmed))
@@ -154,7 +156,7 @@ class SyncState:
                     f"cannot read the lineage of group {self._group} ({error}); run the same "
                     f"version of coord-agent as its last primary"
                 ) from None
-            record = Record(
+            record = LineageRecord(
                 term=stored.term,
                 promotable=promotable,
                 writer=stored.writer,

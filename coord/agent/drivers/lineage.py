@@ -26,10 +26,10 @@ class Acks(Enum):
     """MariaDB and MySQL."""
 
 
-class Action(Enum):
+class PromotionStep(Enum):
     PROMOTE = auto()
     FETCH = auto()
-    """Replicate from `Decision.source` what it has, then decide again."""
+    """Replicate from `PromotionDecision.source` what it has, then decide again."""
     WAIT = auto()
     FOLLOW = auto()
     REWIND = auto()
@@ -37,8 +37,8 @@ class Action(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
-    action: Action
+class PromotionDecision:
+    action: PromotionStep
     reason: str = ""
     source: str = ""
     """With FETCH: a member."""
@@ -47,7 +47,7 @@ class Decision:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Record:
+class LineageRecord:
     """What the last primary recorded. Older agents and nodes record only `promotable`."""
 
     term: int = 0
@@ -68,7 +68,7 @@ class Record:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class PromotionCandidate:
     group: str
     member: str
     history: History
@@ -86,7 +86,7 @@ Peers = Mapping[str, History | None]
 """All other members of the group. None: it does not answer. Empty: it has no data."""
 
 
-def promotion(me: Candidate, record: Record, peers: Peers) -> Decision:
+def promotion(me: PromotionCandidate, record: LineageRecord, peers: Peers) -> PromotionDecision:
     """Decides whether the candidate may be promoted. Returns PROMOTE, FETCH or WAIT."""
     holders = {m: h for m, h in peers.items() if m in record.promotable or not record.promotable}
     ahead = _ahead(me, record, holders)
@@ -96,15 +96,17 @@ def promotion(me: Candidate, record: Record, peers: Peers) -> Decision:
         problem = problem or _unanswered(me, record, holders)
     if sources and not problem:
         source = max(sources, key=lambda member: ahead[member].progress)
-        return Decision(Action.FETCH, f"{source} has {ahead[source] - me.history}", source)
+        return PromotionDecision(
+            PromotionStep.FETCH, f"{source} has {ahead[source] - me.history}", source
+        )
     problem = problem or _behind(me, ahead) or _stale(me, record)
     if me.forced or not problem:
-        return Decision(Action.PROMOTE, problem)
+        return PromotionDecision(PromotionStep.PROMOTE, problem)
     override = f"coordctl failover {me.group} --to {me.member}"
-    return Decision(Action.WAIT, f"{problem}, or accept data loss: {override}")
+    return PromotionDecision(PromotionStep.WAIT, f"{problem}, or accept data loss: {override}")
 
 
-def errant(history: History, record: Record) -> History:
+def errant(history: History, record: LineageRecord) -> History:
     """The transactions that the recorded primary neither had nor can have written since."""
     if not record.writer:
         return History()
@@ -112,29 +114,29 @@ def errant(history: History, record: Record) -> History:
     return extra - extra.written_by(record.writer)
 
 
-def _excluded(me: Candidate, record: Record) -> str:
+def _excluded(me: PromotionCandidate, record: LineageRecord) -> str:
     if not record.promotable or me.member in record.promotable:
         return ""
     return f"it was not in sync with the last primary; start {' or '.join(record.promotable)}"
 
 
-def _diverged(me: Candidate, record: Record, holders: Peers) -> str:
+def _diverged(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> str:
     extra = _foreign(me.member, me.history, record) - (holders.get(record.primary) or History())
     return f"it has errant transactions ({extra}); start another member" if extra else ""
 
 
-def _foreign(member: str, history: History, record: Record) -> History:
+def _foreign(member: str, history: History, record: LineageRecord) -> History:
     if member == record.primary and history.contains(record.position):
         return History()  # A primary may also write under other server ids.
     return errant(history, record)
 
 
-def self_sufficient(me: Candidate, record: Record) -> bool:
+def self_sufficient(me: PromotionCandidate, record: LineageRecord) -> bool:
     """Whether no other member can have an acknowledged commit that this one lacks."""
     return me.verified and (me.acks is Acks.ALL or me.member == record.primary)
 
 
-def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
+def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> str:
     unreachable = sorted(member for member, history in holders.items() if history is None)
     if not unreachable or self_sufficient(me, record):
         return ""
@@ -157,7 +159,7 @@ def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
     return "" if enough else f"{', '.join(unreachable)} may have newer commits; start what is down"
 
 
-def _ahead(me: Candidate, record: Record, holders: Peers) -> dict[str, History]:
+def _ahead(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> dict[str, History]:
     """The members with commits that this one lacks and that may have been acknowledged."""
     if self_sufficient(me, record) and not _stale(me, record):
         return {}
@@ -178,7 +180,9 @@ def _ahead(me: Candidate, record: Record, holders: Peers) -> dict[str, History]:
     return found
 
 
-def _can_fetch(me: Candidate, record: Record, member: str, history: History) -> bool:
+def _can_fetch(
+    me: PromotionCandidate, record: LineageRecord, member: str, history: History
+) -> bool:
     if me.history.timeline:
         return False  # The member that is ahead takes the role instead.
     if record.writer:
@@ -186,14 +190,14 @@ def _can_fetch(me: Candidate, record: Record, member: str, history: History) -> 
     return history.contains(me.history)
 
 
-def _behind(me: Candidate, ahead: Mapping[str, History]) -> str:
+def _behind(me: PromotionCandidate, ahead: Mapping[str, History]) -> str:
     if not ahead or (me.verified and me.synchronous_mode == SynchronousMode.OFF):
         return ""
     member = max(ahead, key=lambda one: (ahead[one].timeline, ahead[one].progress))
     return f"{member} has commits that it lacks; promote {member}"
 
 
-def _stale(me: Candidate, record: Record) -> str:
+def _stale(me: PromotionCandidate, record: LineageRecord) -> str:
     if me.verified and me.synchronous_mode == SynchronousMode.OFF and me.member != record.primary:
         return ""  # Asynchronous replication accepts the loss of a running standby's lag.
     missing = record.confirmed - me.history
@@ -201,8 +205,12 @@ def _stale(me: Candidate, record: Record) -> str:
 
 
 def opened(
-    me: Candidate, before: Record, term: int, promotable: tuple[str, ...], writer: str
-) -> Record:
+    me: PromotionCandidate,
+    before: LineageRecord,
+    term: int,
+    promotable: tuple[str, ...],
+    writer: str,
+) -> LineageRecord:
     """The record to write before a promoted copy accepts writes."""
     continues = me.history.contains(before.confirmed)
     position = me.history | before.confirmed if continues else me.history
@@ -216,7 +224,7 @@ def opened(
         and not me.forced
     )
     settled = (*before.settled, before.writer or str(me.history.timeline)) if lossless else ()
-    return Record(
+    return LineageRecord(
         settled=tuple(one for one in dict.fromkeys(settled) if one != writer)[-SETTLED_MAX:],
         term=term,
         promotable=promotable,
@@ -229,12 +237,12 @@ def opened(
 def following(
     own: History,
     primary: History | None,
-    record: Record,
+    record: LineageRecord,
     *,
     can_rewind: bool = False,
     log_missing: bool = False,
     local_writer: str = "",
-) -> Decision:
+) -> PromotionDecision:
     """Decides how a standby can follow the primary: FOLLOW, REWIND, RECLONE or WAIT.
 
     `primary`: the history of a server that is open for writes, read after `own`; None: unknown.
@@ -242,10 +250,10 @@ def following(
     `local_writer`: its own server id or UUID, if it has been a replica since it was last primary.
     """
     if not primary:
-        return Decision(Action.WAIT, "no primary answers; see: coordctl status")
+        return PromotionDecision(PromotionStep.WAIT, "no primary answers; see: coordctl status")
     if missing := record.confirmed - primary:
-        return Decision(
-            Action.WAIT,
+        return PromotionDecision(
+            PromotionStep.WAIT,
             f"the primary lacks recorded commits ({missing}), so this copy is kept; promote a "
             f"current member with coordctl failover, or replace this copy: coord-agent reinit",
         )
@@ -253,14 +261,16 @@ def following(
         unacknowledged = extra.written_by(*(one for one in record.settled if one != local_writer))
         if own.timeline and not extra.ranges.keys() <= primary.ranges.keys():
             unacknowledged = History()  # Two promotions can choose the same timeline number.
-        action = Action.REWIND if can_rewind else Action.RECLONE
-        return Decision(
+        action = PromotionStep.REWIND if can_rewind else PromotionStep.RECLONE
+        return PromotionDecision(
             action,
             f"it has transactions that the primary never had ({extra})",
             expendable=unacknowledged.contains(extra),
         )
     if log_missing:
-        return Decision(
-            Action.RECLONE, "the log that it needs to catch up no longer exists", expendable=True
+        return PromotionDecision(
+            PromotionStep.RECLONE,
+            "the log that it needs to catch up no longer exists",
+            expendable=True,
         )
-    return Decision(Action.FOLLOW)
+    return PromotionDecision(PromotionStep.FOLLOW)

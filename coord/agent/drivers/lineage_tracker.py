@@ -7,9 +7,15 @@ from dataclasses import replace
 from typing import Final
 
 from coord.agent.drivers import continuity, lineage
-from coord.agent.drivers.group_record import GroupState, SyncState
+from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
+from coord.agent.drivers.lineage import (
+    Acks,
+    LineageRecord,
+    PromotionCandidate,
+    PromotionDecision,
+    PromotionStep,
+)
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.settings import Identity
 from coord.errors import Conflict, CoordError
@@ -34,7 +40,7 @@ class LineageTracker:
     def __init__(
         self,
         identity: Identity,
-        sync_state: SyncState,
+        group_record: GroupRecord,
         clock: Clock,
         settings: Database,
         acks: Acks,
@@ -43,18 +49,18 @@ class LineageTracker:
         """`read_peer(address)`: all that the server there has on disk, applied or not. Empty if it
         has no copy of this database; None or CoordError if that is not known yet."""
         self.verified = False
-        """See `Candidate.verified`."""
+        """See `PromotionCandidate.verified`."""
         self.addresses: dict[str, str] = {}
         self.peers: dict[str, History | None] = {}
         """The other members' addresses and answers at the last decision."""
-        self._me = Candidate(
+        self._me = PromotionCandidate(
             group=identity.group,
             member=identity.id,
             history=History(),
             synchronous_mode=settings.synchronous_mode,
             acks=acks,
         )
-        self._sync_state = sync_state
+        self._group_record = group_record
         self._clock = clock
         self._directory = settings.data
         self._read_peer = read_peer
@@ -64,15 +70,15 @@ class LineageTracker:
         """Member -> its last answer, the recorded term then, and the time."""
         self._writing = asyncio.Lock()
         self._slot, self._data = 0, ""
-        self._record = Record()
-        self._written: Record | None = None
+        self._record = LineageRecord()
+        self._written: LineageRecord | None = None
         self._written_ms = MemberMs(0)
 
     async def creation_objection(self) -> str:
         """For an empty member of a group without a recorded database: why it must not create one.
         Only members with data report progress."""
         me = self._me
-        members = await self._sync_state.client.members(me.group)
+        members = await self._group_record.client.members(me.group)
         names = [m.member for m in members if m.progress is not None and m.member != me.member]
         if not names:
             return ""
@@ -99,7 +105,7 @@ class LineageTracker:
         log_missing: bool = False,
         local_writer: str = "",
         group_state: GroupState,
-    ) -> Decision:
+    ) -> PromotionDecision:
         """See `lineage.following`. `group_state` must have been read before `primary`."""
         decision = lineage.following(
             own,
@@ -109,9 +115,9 @@ class LineageTracker:
             log_missing=log_missing,
             local_writer=local_writer,
         )
-        if decision.action is Action.FOLLOW and primary:
+        if decision.action is PromotionStep.FOLLOW and primary:
             self.observe(own, primary)
-        elif decision.action is not Action.WAIT:
+        elif decision.action is not PromotionStep.WAIT:
             self.reset()
         return decision
 
@@ -132,24 +138,26 @@ class LineageTracker:
 
     async def objection(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
-        group_state = await self._sync_state.read()
+        group_state = await self._group_record.read()
         if group_state.owner_term and group_state.owner_term == group_state.record.term:
             return ""  # There is a primary to compare with: see `following`.
         decision = await self._decide(own, group_state, 0, ())
-        return decision.reason if decision.action is Action.WAIT else ""
+        return decision.reason if decision.action is PromotionStep.WAIT else ""
 
     # ---- on a primary ----
 
-    async def promotion(self, own: History, term: int, *, without: Iterable[str] = ()) -> Decision:
+    async def promotion(
+        self, own: History, term: int, *, without: Iterable[str] = ()
+    ) -> PromotionDecision:
         """See `lineage.promotion`. `without`: members from which fetching has failed."""
-        decision = await self._decide(own, await self._sync_state.read(), term, tuple(without))
-        if decision.action is Action.PROMOTE and decision.reason:
+        decision = await self._decide(own, await self._group_record.read(), term, tuple(without))
+        if decision.action is PromotionStep.PROMOTE and decision.reason:
             log.warning("promoted by an operator, although %s", decision.reason.partition(";")[0])
         return decision
 
     async def _decide(
         self, own: History, group_state: GroupState, term: int, without: tuple[str, ...]
-    ) -> Decision:
+    ) -> PromotionDecision:
         record = group_state.record
         me = replace(
             self._me,
@@ -165,10 +173,10 @@ class LineageTracker:
             me = replace(me, forced=True)
         if lineage.self_sufficient(me, record):
             decision = lineage.promotion(me, record, {})
-            if decision.action is Action.PROMOTE:
+            if decision.action is PromotionStep.PROMOTE:
                 self._compared = True
                 return decision
-        members = await self._sync_state.client.members(me.group)
+        members = await self._group_record.client.members(me.group)
         self.addresses = {m.member: m.address for m in members if m.member != me.member}
         # Before the first primary, members without data have no server that could answer.
         default = None if group_state.data else History()
@@ -195,7 +203,7 @@ class LineageTracker:
         }
         try:
             while tasks:
-                waits = lineage.promotion(me, record, peers).action is Action.WAIT
+                waits = lineage.promotion(me, record, peers).action is PromotionStep.WAIT
                 timeout = None if waits or expected or len(tasks) > 1 else OPTIONAL_PEER_S
                 done, tasks = await asyncio.wait(
                     tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
@@ -245,8 +253,8 @@ class LineageTracker:
         database identifier, if an operator has approved the change.
         """
         async with self._writing:
-            group_state = await self._sync_state.read()
-            before = group_state.record if group_state.data == data else Record()
+            group_state = await self._group_record.read()
+            before = group_state.record if group_state.data == data else LineageRecord()
             me = replace(self._me, history=own, forced=group_state.forced)
             self._record = lineage.opened(me, before, term, promotable, writer)
             self._slot, self._data = slot, data
@@ -274,15 +282,15 @@ class LineageTracker:
                 promotable=old.promotable if promotable is None else promotable,
             )
             continuity.mark(self._directory)
-            if promotable is None and self._sync_state.failsafe.offline:
+            if promotable is None and self._group_record.failsafe.offline:
                 return  # Waiting for a node would only delay the caller's checks.
             written = self._written
             due = self._clock.member_ms() - self._written_ms >= REFRESH_MS
-            moved = due and new != written and self._sync_state.has_lineage
+            moved = due and new != written and self._group_record.has_lineage
             if written is None or new.promotable != written.promotable or moved:
                 await self._write()
 
     async def _write(self, replaces: str = "") -> None:
         self._written = None
-        await self._sync_state.record(self._slot, self._data, self._record, replaces=replaces)
+        await self._group_record.record(self._slot, self._data, self._record, replaces=replaces)
         self._written, self._written_ms = self._record, self._clock.member_ms()

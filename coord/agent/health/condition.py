@@ -6,7 +6,7 @@ from coord.core.replication import Replication
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Condition:
+class MemberCondition:
     leader: bool = False
     """The member holds a term, and its lease has not expired."""
     serving: bool = False

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from coord.agent.health.condition import Condition
+from coord.agent.health.condition import MemberCondition
 from coord.core.replication import SyncMode
 from coord.errors import InvalidArgument, NotFound
 
@@ -14,7 +14,7 @@ READINESS_LAG: Final = 1 << 20
 _SIZE: Final = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?) *([a-z]*)")
 
 
-def passes(path: str, query: Mapping[str, str], condition: Condition) -> bool:
+def passes(path: str, query: Mapping[str, str], condition: MemberCondition) -> bool:
     """Whether the answer is 200. Raises NotFound, InvalidArgument."""
     status, primary = condition.replication, condition.serving
     matches = _matches(query, condition)
@@ -51,7 +51,7 @@ def passes(path: str, query: Mapping[str, str], condition: Condition) -> bool:
     raise NotFound("unknown path; try /primary, /replica, /read-only or /health")
 
 
-def document(condition: Condition) -> dict[str, object]:
+def document(condition: MemberCondition) -> dict[str, object]:
     """The body of a GET. It contains no error messages, because the endpoint is unauthenticated."""
     fields = condition.replication_fields()
     if fields:
@@ -63,7 +63,7 @@ def document(condition: Condition) -> dict[str, object]:
     }
 
 
-def _matches(query: Mapping[str, str], condition: Condition) -> bool:
+def _matches(query: Mapping[str, str], condition: MemberCondition) -> bool:
     """Whether a standby meets the query's conditions. An unknown value meets none."""
     status = condition.replication
     if "lag" in query:

@@ -89,7 +89,7 @@ EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 
 
 class Guardian:
-    """The event loop, and the real `jobs.Host`."""
+    """The event loop, and the real `jobs.JobHost`."""
 
     def __init__(self, parent: socket.socket, cgroup: Cgroup, *, stdin: bool = False) -> None:
         """The parent passes each new agent's socket over `parent`. EOF means that it has exited.

@@ -1,6 +1,6 @@
 """The guardian's logic: which processes start, stop and are killed, and when.
 
-No I/O: everything goes through a `Host`. `guardian.py` has the real one, and lists the messages.
+No I/O: everything goes through a `JobHost`. `guardian.py` has the real one, and lists the messages.
 Their keys "fuse", "will", "bequest" and "epitaph" are the kill deadline, the cleanup command, the
 handoff state and the exit report.
 """
@@ -26,7 +26,7 @@ CLEANUP = -1
 """The job name of the cleanup command."""
 
 
-class Host(Protocol):
+class JobHost(Protocol):
     """The guardian's I/O. No method may block, and only `spawn` may raise."""
 
     pid: int
@@ -85,7 +85,7 @@ class Job:
 class Jobs:
     """A member's processes. Call `step` after every event, and after `timeout_ms` without one."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: JobHost) -> None:
         self.abandoned = False
         """No agent may take over any more, and everything is being stopped."""
         self.finished = False

@@ -26,7 +26,7 @@ MAGIC_CLOSE = b"V"
 """Closing the device without writing this byte leaves it armed."""
 
 
-class Watchdog:
+class WatchdogDevice:
     def __init__(self, device: str = "", *, required: bool = False) -> None:
         """Does nothing without a device. With `required`, this process exits if the device is
         unusable, which also stops its programs."""
@@ -36,13 +36,13 @@ class Watchdog:
         self._timeout_ms = TIMEOUT_S * 1000
         self._interval_ms = 1000
 
-    def reconfigured(self, device: str, *, required: bool) -> "Watchdog":
+    def reconfigured(self, device: str, *, required: bool) -> "WatchdogDevice":
         """For a new agent. The same device stays armed: reopening it would restart its timer."""
         if device == self._device:
             self._required = required
             return self
         self.close()
-        return Watchdog(device, required=required)
+        return WatchdogDevice(device, required=required)
 
     def feed(self, kill_at: tuple[int, int] | None, margin_ms: int, *, armed: bool) -> None:
         """Writes to the device if a reset would still come before the lease expires, which is

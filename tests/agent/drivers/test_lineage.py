@@ -8,14 +8,14 @@ import pytest
 
 from coord.agent.drivers import continuity, lineage
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, Action, Candidate, Record
+from coord.agent.drivers.lineage import Acks, LineageRecord, PromotionCandidate, PromotionStep
 from coord.agent.drivers.settings import SynchronousMode
 from tests.support.agent.lineage_model import Model
 
 DATABASES = ("postgres", "mariadb", "mysql")
 LOST = "acknowledged commit lost"
 gtid = History.mariadb
-RECORD = Record(
+RECORD = LineageRecord(
     term=1,
     promotable=("a", "b", "c"),
     writer="1",
@@ -59,43 +59,65 @@ def test_the_model_fails_without_each_rule(monkeypatch, database, rule, replacem
 
 def candidate(own, **fields):
     fields = {"member": "b", "synchronous_mode": SynchronousMode.STRICT, "acks": Acks.ANY, **fields}
-    return Candidate(group="g", history=gtid(own), **fields)
+    return PromotionCandidate(group="g", history=gtid(own), **fields)
 
 
 @pytest.mark.parametrize(
     ("me", "other", "action"),
     [
         pytest.param(
-            candidate("0-1-10", verified=True), "0-1-10", Action.PROMOTE, id="unacknowledged tail"
+            candidate("0-1-10", verified=True),
+            "0-1-10",
+            PromotionStep.PROMOTE,
+            id="unacknowledged tail",
         ),
-        pytest.param(candidate("0-1-12"), "0-1-12", Action.WAIT, id="cold"),
-        pytest.param(candidate("0-1-12", unchanged=True), "0-1-12", Action.PROMOTE, id="new agent"),
-        pytest.param(candidate("0-1-12", verified=True), None, Action.WAIT, id="two are down"),
+        pytest.param(candidate("0-1-12"), "0-1-12", PromotionStep.WAIT, id="cold"),
         pytest.param(
-            candidate("0-1-12", member="a", verified=True), None, Action.PROMOTE, id="restart"
-        ),
-        pytest.param(candidate("0-1-30", verified=True), "0-1-30,1-1-2", Action.FETCH, id="domain"),
-        pytest.param(candidate("0-1-12,0-2-13", verified=True), "0-1-12", Action.WAIT, id="errant"),
-        pytest.param(
-            candidate("0-1-12", verified=True), "0-1-12,0-3-13", Action.PROMOTE, id="errant peer"
+            candidate("0-1-12", unchanged=True), "0-1-12", PromotionStep.PROMOTE, id="new agent"
         ),
         pytest.param(
-            candidate("0-1-12", verified=True), "0-1-13,0-3-14", Action.WAIT, id="errant peer ahead"
+            candidate("0-1-12", verified=True), None, PromotionStep.WAIT, id="two are down"
+        ),
+        pytest.param(
+            candidate("0-1-12", member="a", verified=True),
+            None,
+            PromotionStep.PROMOTE,
+            id="restart",
+        ),
+        pytest.param(
+            candidate("0-1-30", verified=True), "0-1-30,1-1-2", PromotionStep.FETCH, id="domain"
+        ),
+        pytest.param(
+            candidate("0-1-12,0-2-13", verified=True), "0-1-12", PromotionStep.WAIT, id="errant"
+        ),
+        pytest.param(
+            candidate("0-1-12", verified=True),
+            "0-1-12,0-3-13",
+            PromotionStep.PROMOTE,
+            id="errant peer",
+        ),
+        pytest.param(
+            candidate("0-1-12", verified=True),
+            "0-1-13,0-3-14",
+            PromotionStep.WAIT,
+            id="errant peer ahead",
         ),
         pytest.param(
             candidate("0-1-5", verified=True, synchronous_mode=SynchronousMode.OFF),
             None,
-            Action.PROMOTE,
+            PromotionStep.PROMOTE,
             id="async",
         ),
         pytest.param(
             candidate("0-1-5", synchronous_mode=SynchronousMode.OFF),
             "0-1-5",
-            Action.WAIT,
+            PromotionStep.WAIT,
             id="async snapshot",
         ),
-        pytest.param(candidate("0-1-5", forced=True), None, Action.PROMOTE, id="forced"),
-        pytest.param(candidate("0-1-5", forced=True), "0-1-9", Action.FETCH, id="forced fetches"),
+        pytest.param(candidate("0-1-5", forced=True), None, PromotionStep.PROMOTE, id="forced"),
+        pytest.param(
+            candidate("0-1-5", forced=True), "0-1-9", PromotionStep.FETCH, id="forced fetches"
+        ),
     ],
 )
 def test_promotion_while_a_member_is_down(me, other, action):
@@ -107,7 +129,8 @@ def test_promotion_while_a_member_is_down(me, other, action):
 @pytest.mark.parametrize("primary", [None, History(), gtid("0-1-5")])
 def test_a_copy_is_kept_if_the_primary_is_silent_or_stale(primary):
     assert (
-        lineage.following(gtid("0-1-12"), primary, RECORD, log_missing=True).action is Action.WAIT
+        lineage.following(gtid("0-1-12"), primary, RECORD, log_missing=True).action
+        is PromotionStep.WAIT
     )
 
 
@@ -118,19 +141,19 @@ def test_a_copy_is_kept_if_the_primary_is_silent_or_stale(primary):
 def test_only_a_lossless_failover_makes_the_old_primary_expendable(fields, expendable):
     record = lineage.opened(candidate("0-1-10", **fields), RECORD, 2, ("b",), "2")
     decision = lineage.following(gtid("0-1-12"), gtid("0-1-10,0-2-50"), record)
-    assert (decision.action, decision.expendable) == (Action.RECLONE, expendable)
+    assert (decision.action, decision.expendable) == (PromotionStep.RECLONE, expendable)
 
 
 def test_a_copy_loaded_from_a_dump_need_not_list_former_primaries():
     state = gtid("0-7-4,0-1-12")
     record = replace(RECORD, position=state, confirmed=state)
     decision = lineage.promotion(candidate("0-1-12"), record, {"a": state, "c": gtid("0-7-3")})
-    assert decision.action is Action.PROMOTE
+    assert decision.action is PromotionStep.PROMOTE
 
 
 def test_removing_the_dead_primary_does_not_excuse_a_silent_standby():
     me = candidate("0-1-12", verified=True)
-    assert lineage.promotion(me, RECORD, {"c": None}).action is Action.WAIT
+    assert lineage.promotion(me, RECORD, {"c": None}).action is PromotionStep.WAIT
 
 
 def test_a_primary_that_reopens_does_not_confirm_its_waiting_commits():
@@ -142,7 +165,7 @@ def test_a_primary_that_reopens_does_not_confirm_its_waiting_commits():
 def test_a_timeline_is_not_settled_by_another_with_its_number(start, expendable):
     own = History.postgres(2, 99, f"1\t0/{start}\n")
     primary = History.postgres(3, 99, "1\t0/10\n2\t0/20\n")
-    assert lineage.following(own, primary, Record(settled=("2",))).expendable is expendable
+    assert lineage.following(own, primary, LineageRecord(settled=("2",))).expendable is expendable
 
 
 def test_received_transactions_do_not_hide_an_errant_one():

@@ -12,7 +12,7 @@ import pytest
 from coord import Replication, SyncMode
 from coord import ReplicationState as State
 from coord.agent.config.load import load
-from coord.agent.health.condition import Condition
+from coord.agent.health.condition import MemberCondition
 from coord.agent.http.routes import passes
 from coord.agent.http.server import CONNECTIONS_MAX
 from coord.client.witness import ask
@@ -36,7 +36,7 @@ while True:
 
 def standby(state=State.STREAMING, **fields):
     status = Replication(state=state, **fields)
-    return Condition(
+    return MemberCondition(
         standby=True, running=True, connected=True, has_primary=True, replication=status
     )
 
@@ -44,10 +44,13 @@ def standby(state=State.STREAMING, **fields):
 @pytest.mark.parametrize(
     ("condition", "expected"),
     [
-        (Condition(), set()),
-        (Condition(leader=True, serving=True, running=True), WRITES | READS | {"read-only-sync"}),
-        (Condition(leader=True, running=True), {"leader", "health"}),
-        (Condition(running=True), {"health"}),
+        (MemberCondition(), set()),
+        (
+            MemberCondition(leader=True, serving=True, running=True),
+            WRITES | READS | {"read-only-sync"},
+        ),
+        (MemberCondition(leader=True, running=True), {"leader", "health"}),
+        (MemberCondition(running=True), {"health"}),
         (standby(), READS | {"replica", "async"}),
         (standby(sync=SyncMode.SYNC), READS | {"replica", "sync", "read-only-sync"}),
         (standby(lag=2 << 20), {"replica", "async", "read-only", "health"}),

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from coord.agent.process import watchdog
-from coord.agent.process.watchdog import Watchdog
+from coord.agent.process.watchdog import WatchdogDevice
 from coord.daemon.local import spawn
 from tools.polling import eventually
 
@@ -34,7 +34,7 @@ def kill_at(lease_left_ms: int) -> tuple[int, int]:
 
 
 def test_it_is_fed_only_while_a_reset_would_precede_the_end_of_the_lease(device: Path) -> None:
-    feeder = Watchdog(str(device))
+    feeder = WatchdogDevice(str(device))
     for lease_left_ms in (3000, 1101, 1099, 1000, 500):
         feeder.feed(kill_at(lease_left_ms), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0\0"
@@ -42,7 +42,7 @@ def test_it_is_fed_only_while_a_reset_would_precede_the_end_of_the_lease(device:
 
 
 def test_it_is_disarmed_when_no_process_works_under_a_lease(device: Path) -> None:
-    feeder = Watchdog(str(device))
+    feeder = WatchdogDevice(str(device))
     feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
     feeder.feed(None, 0, armed=False)
     assert device.read_bytes() == b"\0V"
@@ -52,10 +52,10 @@ def test_it_is_disarmed_when_no_process_works_under_a_lease(device: Path) -> Non
 def test_a_device_that_is_too_slow_is_not_used_and_is_fatal_if_required(
     device: Path,
 ) -> None:
-    Watchdog(str(device)).feed(kill_at(900), MARGIN_MS, armed=True)
+    WatchdogDevice(str(device)).feed(kill_at(900), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"V"
     with pytest.raises(SystemExit):
-        Watchdog(str(device), required=True).feed(kill_at(900), MARGIN_MS, armed=True)
+        WatchdogDevice(str(device), required=True).feed(kill_at(900), MARGIN_MS, armed=True)
 
 
 WITH_A_FAKE_DEVICE = """
@@ -108,7 +108,7 @@ async def test_a_missing_required_device_prevents_the_start(agent_group: Any) ->
 
 
 def test_a_new_agent_does_not_disarm_it(device):
-    feeder = Watchdog(str(device))
+    feeder = WatchdogDevice(str(device))
     feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
     feeder.reconfigured(str(device), required=False).feed(kill_at(500), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0"
@@ -116,7 +116,7 @@ def test_a_new_agent_does_not_disarm_it(device):
 
 @pytest.mark.parametrize("lease_ms", [15_000, 30_000, 60_000])
 def test_a_long_lease_does_not_delay_writes_until_the_device_times_out(device, lease_ms):
-    feeder = Watchdog(str(device))
+    feeder = WatchdogDevice(str(device))
     feeder.feed(kill_at(lease_ms), lease_ms // 10, armed=True)
     [interval_ms] = feeder.timeout_ms()
     assert interval_ms <= watchdog.TIMEOUT_S * 1000 // 4

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent.drivers.group_record import SyncState
+from coord.agent.drivers.group_record import GroupRecord
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, Action
+from coord.agent.drivers.lineage import Acks, PromotionStep
 from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
 from coord.agent.drivers.settings import SynchronousMode
 from coord.api.v1 import admin_pb2, member_pb2
@@ -56,7 +56,7 @@ class Group:
         settings = SimpleNamespace(
             synchronous_mode=SynchronousMode.STRICT, data=self.directory / "absent"
         )
-        self.client = SyncState(identity, SystemClock())
+        self.client = GroupRecord(identity, SystemClock())
         clock = self.env.node.clock
         return LineageTracker(identity, self.client, clock, settings, Acks.ANY, self.read)
 
@@ -134,17 +134,17 @@ async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
     async with serving() as env:
         group = await Group(env, tmp_path).start()
         tracker, stale = group.tracker("a"), gtid("0-1-2")
-        assert (await tracker.promotion(stale, group.term)).action is Action.WAIT
+        assert (await tracker.promotion(stale, group.term)).action is PromotionStep.WAIT
         failover = admin_pb2.FailoverRequest(group="g", to="a")
         assert "already the primary of 'g'" in (await refusal(env.admin.Failover(failover)))[1]
         env.node.member_reports.update(
             dict.fromkeys(env.node.state.sessions, Report(health=FAILED))
         )
         await env.admin.Failover(failover)
-        assert (await tracker.promotion(stale, group.term)).action is Action.PROMOTE
+        assert (await tracker.promotion(stale, group.term)).action is PromotionStep.PROMOTE
         await tracker.open(0, group.term, "db", stale, promotable=BOTH, writer="1")
         # The override ends once the copy that it was meant for has been recorded.
-        assert (await tracker.promotion(gtid("0-1-1"), group.term)).action is Action.WAIT
+        assert (await tracker.promotion(gtid("0-1-1"), group.term)).action is PromotionStep.WAIT
 
 
 async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_path):
@@ -169,11 +169,11 @@ async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
         group.servers["a"] = own
         assert await tracker.objection(own) == tracker.unchecked == ""
         del group.servers["a"]
-        assert (await tracker.promotion(own, group.term)).action is Action.PROMOTE
+        assert (await tracker.promotion(own, group.term)).action is PromotionStep.PROMOTE
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="a"))
         await group.primary.open(0, group.term, "db", own, promotable=BOTH, writer="1")
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
-        assert (await tracker.promotion(own, group.term)).action is Action.WAIT
+        assert (await tracker.promotion(own, group.term)).action is PromotionStep.WAIT
 
 
 async def test_an_oversized_record_is_refused(serving):

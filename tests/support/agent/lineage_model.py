@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from coord.agent.drivers import lineage
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, Action, Candidate, Record
+from coord.agent.drivers.lineage import Acks, LineageRecord, PromotionCandidate, PromotionStep
 from coord.agent.drivers.settings import SynchronousMode
 
 
@@ -42,7 +42,7 @@ class Model:
         names = "abcd"[: self.random.choice((2, 3, 3, 4))]
         first = Transaction(next(self.ids), 0, 1, 0)
         self.hosts = [Host(name, next(self.ids), [first]) for name in names]
-        self.record = Record(promotable=tuple(names))
+        self.record = LineageRecord(promotable=tuple(names))
         self.primary = None
         self.acknowledged, self.errant = {first}, set()
         self.damaged = None
@@ -126,8 +126,8 @@ class Model:
             local_writer=str(host.server_id) if host.replica else "",
         )
         extra = set(host.log) - set(self.primary.log)
-        assert decision.action is not Action.WAIT, decision
-        if decision.action is Action.RECLONE:
+        assert decision.action is not PromotionStep.WAIT, decision
+        if decision.action is PromotionStep.RECLONE:
             assert extra, "needless clone"
             assert not (decision.expendable and extra & self.errant), "only copy discarded"
         elif self.database != "mariadb":  # Its primary refuses a GTID that is not in its log.
@@ -145,7 +145,7 @@ class Model:
             return
         others = {one.name: one for one in self.hosts if one is not host}
         peers = {name: self.history(one.log) if one.up else None for name, one in others.items()}
-        me = Candidate(
+        me = PromotionCandidate(
             group="g",
             member=host.name,
             history=self.history(host.log),
@@ -154,9 +154,9 @@ class Model:
             verified=host.verified,
         )
         decision = lineage.promotion(me, self.record, peers)
-        if decision.action is Action.WAIT:
+        if decision.action is PromotionStep.WAIT:
             assert f"coordctl failover g --to {host.name}" in decision.reason
-        elif decision.action is Action.FETCH:
+        elif decision.action is PromotionStep.FETCH:
             source = others[decision.source].log
             if self.database == "mysql" or set(host.log) < set(source):
                 host.log += [t for t in source if t not in host.log]

@@ -25,7 +25,7 @@ from typing import Any
 
 import aiohttp
 
-from coord.agent.drivers.group_record import SyncState
+from coord.agent.drivers.group_record import GroupRecord
 from coord.agent.drivers.postgres.settings import newest_programs
 from coord.agent.settings import Identity
 from coord.client.transport.channel import Tls
@@ -73,7 +73,7 @@ class Database(PostgresGroup):
         self._mode = f'failsafe = "{"1h" if failsafe else "0s"}"\n'
         super().__init__(lease=f"{LEASE_S}s", synchronous="on")
         self.http = dict(zip(self.members, reversed(self.cluster.spare_ports), strict=False))
-        self._sync_state: SyncState | None = None
+        self._group_record: GroupRecord | None = None
 
     def make_cluster(self, settings: str, nodes: int) -> SecureCluster:
         lease = f'lease = "{LEASE_S}s"\n'
@@ -89,7 +89,7 @@ class Database(PostgresGroup):
         return tables
 
     async def _get_promotable(self) -> set[str]:
-        if self._sync_state is None:
+        if self._group_record is None:
             identity = Identity(
                 group=GROUP,
                 endpoints=tuple(self.cluster.endpoints),
@@ -97,9 +97,9 @@ class Database(PostgresGroup):
                 token=self.secure.tokens["member"],
                 discover=False,
             )
-            self._sync_state = SyncState(identity, SystemClock())
+            self._group_record = GroupRecord(identity, SystemClock())
         with suppress(CoordError):
-            return set((await self._sync_state.read()).promotable)
+            return set((await self._group_record.read()).promotable)
         return set()
 
     async def stop_agents(self) -> None:

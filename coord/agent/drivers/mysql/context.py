@@ -5,11 +5,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from coord.agent.drivers.group_record import GroupState, SyncState
+from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks
 from coord.agent.drivers.lineage_tracker import LineageTracker
-from coord.agent.drivers.mysql.control import Control
+from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
@@ -30,7 +30,7 @@ class Context:
     def __init__(
         self,
         identity: Identity,
-        control: Control,
+        control: ReplicationControl,
         clock: Clock,
         restart: Callable[[str], None],
         session: Callable[[], bytes | None] = lambda: None,
@@ -43,9 +43,9 @@ class Context:
         self.settings = control.server.settings
         self.now = clock.node_ms
         self.restart = restart
-        self.sync_state = SyncState(identity, clock, session)
+        self.group_record = GroupRecord(identity, clock, session)
         self.tracker = LineageTracker(
-            identity, self.sync_state, clock, self.settings, Acks.ANY, self._read_peer
+            identity, self.group_record, clock, self.settings, Acks.ANY, self._read_peer
         )
         self.peer_states: dict[str, ServerState] = {}
         """The last state read from each peer for the lineage tracker, by address."""
@@ -78,7 +78,7 @@ class Context:
 
     async def peers(self) -> dict[str, str]:
         """Return the addresses of all other members."""
-        members = await self.sync_state.client.members(self.group)
+        members = await self.group_record.client.members(self.group)
         return {one.member: one.address for one in members if one.member != self.member}
 
     async def try_read(self, address: str) -> ServerState | None:
@@ -91,7 +91,7 @@ class Context:
     async def source(self, group_state: GroupState) -> Source | None:
         """Return the primary, if it is another member. One that is still being promoted does not
         count: it may have to fetch transactions from this very server."""
-        primary = await self.sync_state.client.primary(self.group)
+        primary = await self.group_record.client.primary(self.group)
         if primary is None or primary.member == self.member:
             return None
         state = await self.control.read(primary.address)

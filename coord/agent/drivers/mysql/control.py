@@ -27,7 +27,7 @@ SEMISYNC_STATUS: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'"
 Variables = Mapping[str, int | str]
 
 
-class Control(ABC):
+class ReplicationControl(ABC):
     """Replication commands for one server. Methods raise CoordError."""
 
     read_only: ClassVar[str]

@@ -19,12 +19,12 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
 from coord.agent.drivers.mysql.context import Context, repeat
-from coord.agent.drivers.mysql.control import Control
+from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.health import CONNECTION_LIMITS, Health
-from coord.agent.drivers.mysql.primary import Primary
+from coord.agent.drivers.mysql.primary import PrimaryMonitor
 from coord.agent.drivers.mysql.promotion import catch_up, release_locks
 from coord.agent.drivers.mysql.server import EMPTY, PID_FILE
-from coord.agent.drivers.mysql.standby import Standby
+from coord.agent.drivers.mysql.standby import StandbyMonitor
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
@@ -48,7 +48,7 @@ class SemisyncDriver(DatabaseDriver):
     role_specific_start = True
 
     def __init__(
-        self, identity: Identity, control: Control, hooks: HookDriver, clock: Clock
+        self, identity: Identity, control: ReplicationControl, hooks: HookDriver, clock: Clock
     ) -> None:
         """`hooks` run after the server has taken its role."""
         self._context = Context(identity, control, clock, self._restart, self.session)
@@ -58,7 +58,7 @@ class SemisyncDriver(DatabaseDriver):
         self._lock = DataDirectoryLock(self._server.data, PID_FILE)
         self._startup = Startup(self._context)
         self._health = Health(self._server)
-        self._role: Primary | Standby | None = None
+        self._role: PrimaryMonitor | StandbyMonitor | None = None
         self._role_task: asyncio.Task[None] | None = None
         self._monitor_task: asyncio.Task[None] | None = None
         self._state: ServerState | None = None
@@ -75,7 +75,7 @@ class SemisyncDriver(DatabaseDriver):
             self._cold_start, self._fallback_status = False, None
 
     def use_failsafe(self, failsafe: FailsafeState) -> None:
-        self._context.sync_state.failsafe = failsafe
+        self._context.group_record.failsafe = failsafe
 
     @property
     def problem(self) -> str:  # type: ignore[override]
@@ -105,7 +105,9 @@ class SemisyncDriver(DatabaseDriver):
         self._lock.resume()
         self._cold_start = False
         self._fallback_status = None  # The previous agent's status holds until the first read.
-        self._run(Primary(self._context, role_context) if role_context.term else self._standby())
+        self._run(
+            PrimaryMonitor(self._context, role_context) if role_context.term else self._standby()
+        )
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command()
@@ -128,11 +130,11 @@ class SemisyncDriver(DatabaseDriver):
         return self._progress
 
     def replication(self) -> Replication | None:
-        if isinstance(self._role, Primary) and self._role_task:
+        if isinstance(self._role, PrimaryMonitor) and self._role_task:
             status = self._role.replication()
         elif self._state is None:
             return self._fallback_status
-        elif isinstance(self._role, Standby):
+        elif isinstance(self._role, StandbyMonitor):
             status = self._role.replication(self._state)
         else:
             status = Replication(state=ReplicationState.DISCONNECTED)
@@ -161,10 +163,10 @@ class SemisyncDriver(DatabaseDriver):
         if change in self._hooks.role_changes:
             await self._hooks.change_role(change, role_context)
 
-    def _standby(self) -> Standby:
-        if isinstance(self._role, Standby):
+    def _standby(self) -> StandbyMonitor:
+        if isinstance(self._role, StandbyMonitor):
             return self._role
-        return Standby(self._context, self._startup.request_clone)
+        return StandbyMonitor(self._context, self._startup.request_clone)
 
     async def _promote(self, role_context: RoleContext) -> None:
         self._run(None)
@@ -178,7 +180,7 @@ class SemisyncDriver(DatabaseDriver):
             await catch_up(self._context, role_context.term)
             self._context.set_objection("")
             self._stop_tasks()  # A running monitoring cycle would enforce a standby's settings.
-            self._role = primary = Primary(self._context, role_context)
+            self._role = primary = PrimaryMonitor(self._context, role_context)
             await primary.open()
         except OutcomeUnknown as error:
             raise RetryLater(error.message) from None
@@ -195,7 +197,7 @@ class SemisyncDriver(DatabaseDriver):
         """Make the primary reject writes. The supervisor stops the server afterwards."""
         role = self._role
         self._stop_tasks()
-        if not isinstance(role, Primary):
+        if not isinstance(role, PrimaryMonitor):
             return
         self._role = role  # It may stay writable for a moment without being fenced.
         if self._disk_full and self._server.settings.synchronous_mode != SynchronousMode.OFF:
@@ -205,7 +207,7 @@ class SemisyncDriver(DatabaseDriver):
         with suppress(CoordError):
             await role.demote()
 
-    def _run(self, role: Primary | Standby | None) -> None:
+    def _run(self, role: PrimaryMonitor | StandbyMonitor | None) -> None:
         if self._role_task:
             self._role_task.cancel()
         self._role, self._role_task = role, asyncio.create_task(role.run()) if role else None
@@ -236,13 +238,13 @@ class SemisyncDriver(DatabaseDriver):
         finally:
             self._fallback_status = Replication(state=ReplicationState.STARTING)
         self._progress = (state.history or state.applied).progress
-        if state.writable and not isinstance(self._role, Primary):
+        if state.writable and not isinstance(self._role, PrimaryMonitor):
             log.error("the server is writable but not primary; making it read-only")
             await self._fence()
-        if isinstance(self._role, Standby):
+        if isinstance(self._role, StandbyMonitor):
             # With the wait enabled, the applier would wait for standbys of its own.
             await control.enforce({**control.durability(), control.wait_variable: 0})
-        if await self._server.apply_settings() and isinstance(self._role, Standby):
+        if await self._server.apply_settings() and isinstance(self._role, StandbyMonitor):
             self._role.credentials_changed = True
 
     async def _fence(self) -> None:

@@ -25,7 +25,7 @@ DIRECTORIES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Log:
+class LogFiles:
     option: str
     """One of LOGS."""
     index: Path
@@ -35,7 +35,7 @@ class Log:
     """0 if it cannot be read."""
 
 
-def find_logs(data: Path, *configured: Path) -> Iterator[Log]:
+def find_logs(data: Path, *configured: Path) -> Iterator[LogFiles]:
     """Yield the logs with an index in the data directory, oldest first; then the configured."""
     indexes = sorted(data.glob("*.index"), key=lambda path: path.stat().st_mtime)
     for index in filter(Path.is_file, (*indexes, *configured)):
@@ -43,7 +43,7 @@ def find_logs(data: Path, *configured: Path) -> Iterator[Log]:
             newest = Path(names[-1])
             server_id, flags = _header(data / newest)
             relay = flags & RELAY_LOG_FLAG or (not server_id and "relay" in index.name)
-            yield Log("relay-log" if relay else "log-bin", index, newest, server_id)
+            yield LogFiles("relay-log" if relay else "log-bin", index, newest, server_id)
 
 
 def _header(log: Path) -> tuple[int, int]:

@@ -13,7 +13,12 @@ from typing import ClassVar, Final
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
-from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
+from coord.agent.drivers.mysql.control import (
+    READ_TIMEOUT_S,
+    SEMISYNC_STATUS,
+    ReplicationControl,
+    Variables,
+)
 from coord.agent.drivers.mysql.driver import SemisyncDriver
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
 from coord.agent.drivers.mysql.options import quoted
@@ -54,7 +59,7 @@ def _by_file(replica: ReplicaStatus) -> bool:
     return bool(replica.row["Using_Gtid"] == "No")
 
 
-class MariadbControl(Control):
+class MariadbControl(ReplicationControl):
     read_only = "read_only"
     source_word = "master"
     replica_word = "slave"

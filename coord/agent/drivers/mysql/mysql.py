@@ -17,7 +17,7 @@ from coord.agent.drivers.mysql.control import (
     POLL_S,
     READ_TIMEOUT_S,
     SEMISYNC_STATUS,
-    Control,
+    ReplicationControl,
     Variables,
 )
 from coord.agent.drivers.mysql.driver import SemisyncDriver
@@ -52,7 +52,7 @@ def _history(*gtid_sets: str) -> History:
     return History({**History.mysql(*gtid_sets).ranges, MARKERS: [(1, 1)]})
 
 
-class MysqlControl(Control):
+class MysqlControl(ReplicationControl):
     read_only = "super_read_only"
     source_word = "source"
     replica_word = "replica"

@@ -33,7 +33,7 @@ DEMOTE_LOCK_S: Final = 10
 DEMOTE_CATCH_UP_MS: Final = 2500
 
 
-class Primary:
+class PrimaryMonitor:
     """Monitors the primary for one term and one server process. Methods raise CoordError."""
 
     def __init__(self, context: Context, role_context: RoleContext) -> None:
@@ -64,7 +64,7 @@ class Primary:
         await control.enforce({control.wait_variable: 0})
         if server.marked(FIRST):
             await self._run_first_sql()
-        group_state = await self._context.sync_state.read()
+        group_state = await self._context.group_record.read()
         if (
             group_state.forced
             and group_state.owner_term == self._role_context.term != group_state.record.term
@@ -150,7 +150,7 @@ class Primary:
         own = await self._verify()
         listed = self._promotable.update(context.now(), own, standbys)
         # In failsafe mode without nodes the list is frozen, and commits keep waiting for it.
-        if listed != self._recorded and not context.sync_state.failsafe.offline:
+        if listed != self._recorded and not context.group_record.failsafe.offline:
             await self._change_list(listed)
         position = own.history or own.applied
         for name in listed:
@@ -162,12 +162,12 @@ class Primary:
             self._confirmed = own.applied
         if self._control.commits_block_clones and self._synchronous_mode == SynchronousMode.STRICT:
             await self._allow_first_clone(own)
-        if not context.sync_state.failsafe.offline:
+        if not context.group_record.failsafe.offline:
             self._peers = await context.peers()
 
     async def _resume(self) -> None:
         """Take over from the previous agent, if it had completed the promotion."""
-        group_state, own = await self._context.sync_state.read(), await self._control.read()
+        group_state, own = await self._context.group_record.read(), await self._control.read()
         term = self._role_context.term
         completed = own.writable or term in (group_state.record.term, own.term)
         if completed and not self._server.marked(FIRST):

@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 
 from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.server import Server
 from coord.errors import StorageError, Unavailable
@@ -24,7 +24,7 @@ async def catch_up(context: Context, term: int) -> None:
     the loss. Otherwise set the objection and raise RetryLater."""
     tracker = context.tracker
     if not tracker.verified:
-        group_state = await context.sync_state.read()
+        group_state = await context.group_record.read()
         reason = context.unmanaged_source(await context.control.read(), group_state)
         if reason and not (group_state.forced and group_state.owner_term == term):
             _refuse(context, reason)
@@ -33,9 +33,9 @@ async def catch_up(context: Context, term: int) -> None:
         decision = await tracker.promotion(
             await _apply_relay_log(context, term), term, without=failed
         )
-        if decision.action is Action.PROMOTE:
+        if decision.action is PromotionStep.PROMOTE:
             return
-        if decision.action is Action.WAIT:
+        if decision.action is PromotionStep.WAIT:
             _refuse(context, decision.reason)
         source = decision.source
         if source in failed:
@@ -80,7 +80,7 @@ async def _apply_relay_log(context: Context, term: int) -> History:
     try:
         return (await context.control.drain()).applied
     except StorageError as error:
-        group_state = await context.sync_state.read()
+        group_state = await context.group_record.read()
         if not (group_state.forced and group_state.owner_term == term):
             _refuse(context, f"{error.message}; {_remedy(context)}")
         log.warning("promoted by an operator without its relay log: %s", error.message)

@@ -37,7 +37,7 @@ class Unapplied(NamedTuple):
     """The server ids of the transactions."""
 
 
-class Transaction(NamedTuple):
+class RelayedTransaction(NamedTuple):
     file: str
     offset: int
     domain: int
@@ -63,9 +63,9 @@ def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | 
     return Unapplied(first.file, first.offset, ",".join(last.values()), servers) if first else None
 
 
-def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
+def _transactions(index: Path, file: str, offset: int) -> Iterator[RelayedTransaction]:
     """Yield the complete transactions. One may continue in the next file."""
-    current: Transaction | None = None
+    current: RelayedTransaction | None = None
     standalone = False
     entries = index.read_text().splitlines()
     names = [Path(entry).name for entry in entries]
@@ -78,7 +78,7 @@ def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
                 standalone = bool(flags & STANDALONE)
                 server = int.from_bytes(event[5:9], "little")
-                current = Transaction(path.name, start, domain, number, server)
+                current = RelayedTransaction(path.name, start, domain, number, server)
             elif current and (
                 kind in (XID, XA_PREPARE)
                 or (standalone and kind in (QUERY, COMPRESSED_QUERY))

@@ -9,7 +9,7 @@ from pymysql.constants import CR
 
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Action, Decision
+from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
@@ -35,10 +35,10 @@ UNANSWERED_MS: Final = 1500
 REINIT: Final = "fix the cause, or replace this copy: coord-agent reinit"
 
 
-class Standby:
+class StandbyMonitor:
     """The standby's monitoring loop. A new one is created for each start of the server."""
 
-    def __init__(self, context: Context, reclone: Callable[[Decision], None]) -> None:
+    def __init__(self, context: Context, reclone: Callable[[PromotionDecision], None]) -> None:
         self.following = asyncio.Event()
         self.credentials_changed = False
         self._context = context
@@ -104,9 +104,9 @@ class Standby:
             return
         try:
             own = await self._read()
-            group_state = await context.sync_state.read()
+            group_state = await context.group_record.read()
         except Unavailable:
-            if not context.sync_state.failsafe.enabled:
+            if not context.group_record.failsafe.enabled:
                 self._lag = None
             raise
         self._answered_ms = context.now()
@@ -133,13 +133,15 @@ class Standby:
         self._lag = max(0, source.state.applied.progress - own.applied.progress)
         self._listed = not group_state.promotable or context.member in group_state.promotable
         if server.directory.reinit_requested():
-            self._reclone(Decision(Action.RECLONE, "an operator ran coord-agent reinit"))
+            self._reclone(
+                PromotionDecision(PromotionStep.RECLONE, "an operator ran coord-agent reinit")
+            )
             return
         decision = self._compare(own, source, group_state)
-        if decision.action is Action.FOLLOW:
+        if decision.action is PromotionStep.FOLLOW:
             async with self._changing:
                 await self._follow(own, source, group_state)
-        elif decision.action is Action.WAIT:
+        elif decision.action is PromotionStep.WAIT:
             context.set_objection(decision.reason)
         else:
             self._reclone(decision)
@@ -147,7 +149,7 @@ class Standby:
     async def _check_last_primary(self) -> None:
         """In failsafe mode the primary continues without nodes. This keeps the lag known, and
         resumes replication after a restart of this server, for which commits may be waiting."""
-        context, failsafe = self._context, self._context.sync_state.failsafe
+        context, failsafe = self._context, self._context.group_record.failsafe
         primary, promotable = failsafe.primary, failsafe.promotable
         if not failsafe.enabled or self._is_answered():
             return
@@ -172,7 +174,7 @@ class Standby:
         if same and failsafe.promised and not self._term and not context.server.marked(EMPTY):
             async with self._changing:
                 group_state = GroupState(context.server.name(), promotable)
-                follows = self._compare(own, source, group_state).action is Action.FOLLOW
+                follows = self._compare(own, source, group_state).action is PromotionStep.FOLLOW
                 if follows and not self._term and not self._is_answered():
                     self._source = source
                     context.set_objection(self._defect(own))
@@ -200,7 +202,7 @@ class Standby:
         group_state: GroupState,
         *,
         log_missing: bool = False,
-    ) -> Decision:
+    ) -> PromotionDecision:
         was_replica = own.replica is not None or self._context.server.marked(BEHIND)
         return self._context.tracker.following(
             own.history or own.applied,
@@ -292,7 +294,9 @@ class Standby:
                 decision = self._compare(own, source, group_state, log_missing=True)
                 # A GTID that the primary cannot find may be one that it never had.
                 expendable = decision.expendable and replica.log_purged
-                self._reclone(Decision(decision.action, decision.reason, expendable=expendable))
+                self._reclone(
+                    PromotionDecision(decision.action, decision.reason, expendable=expendable)
+                )
         elif replica.relay_log_damaged or (replica.apply_error and not replica.receiving):
             # The primary has all of it, but this copy is incomplete until it has caught up.
             self._context.tracker.reset()

@@ -6,7 +6,7 @@ from typing import Final
 
 from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.group_record import GroupState
-from coord.agent.drivers.lineage import Action, Decision
+from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.server import DIVERGED, EMPTY
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
@@ -25,13 +25,13 @@ class Startup:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._server = context.server
-        self._requested: Decision | None = None
+        self._requested: PromotionDecision | None = None
         """Not stored: after a failure or a crash the copy is compared with the primary again."""
         self._failure = ""
         self._backoff_ms = FIRST_BACKOFF_MS
         self._retry_at = NodeMs(0)
 
-    def request_clone(self, decision: Decision) -> None:
+    def request_clone(self, decision: PromotionDecision) -> None:
         context = self._context
         context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
         if context.now() >= self._retry_at:
@@ -52,7 +52,7 @@ class Startup:
         )
 
     async def _read_group_state(self) -> GroupState:
-        group_state = await self._context.sync_state.read()
+        group_state = await self._context.group_record.read()
         if group_state.data and not self._server.name():
             await self._server.finish_creation(group_state.data)
         return group_state
@@ -76,7 +76,7 @@ class Startup:
             name = await server.create()
             await self._require_no_database()  # A member may have joined meanwhile.
             try:
-                await context.sync_state.set_promotable(
+                await context.group_record.set_promotable(
                     role_context.slot, role_context.term, name, (context.member,)
                 )
             except (Unavailable, OutcomeUnknown) as error:
@@ -107,12 +107,16 @@ class Startup:
             foreign = self._foreign(group_state)
             usable = self._has_data() and not foreign
             if server.directory.reinit_requested():
-                requested = Decision(Action.RECLONE, "an operator ran coord-agent reinit")
+                requested = PromotionDecision(
+                    PromotionStep.RECLONE, "an operator ran coord-agent reinit"
+                )
             elif foreign:
                 requested = None
                 context.set_objection(foreign)
             elif not usable:
-                requested = Decision(Action.RECLONE, "it has no data yet", expendable=True)
+                requested = PromotionDecision(
+                    PromotionStep.RECLONE, "it has no data yet", expendable=True
+                )
             if (
                 requested and group_state.data and await self._clone(requested, group_state)
             ) or usable:
@@ -120,7 +124,7 @@ class Startup:
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _clone(self, decision: Decision, group_state: GroupState) -> bool:
+    async def _clone(self, decision: PromotionDecision, group_state: GroupState) -> bool:
         context = self._context
         context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
         if context.now() < self._retry_at:

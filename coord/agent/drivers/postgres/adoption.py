@@ -28,7 +28,7 @@ FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name = ANY(%s)""
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class AdoptionRecord:
     member: str
     """Clones receive the file too, and ignore it."""
     keeps_upstream: bool
@@ -54,7 +54,9 @@ class Adoption:
         source = upstream_of(configured)
         upstream = f"{source.get('host', '')}:{source.get('port', 5432)}"
         slot = configured.get("primary_slot_name", "")
-        self._save(Record(self._member, standby, upstream, slot, patroni_member_slots(data)))
+        self._save(
+            AdoptionRecord(self._member, standby, upstream, slot, patroni_member_slots(data))
+        )
 
     @property
     def keeps_upstream(self) -> bool:
@@ -87,14 +89,14 @@ class Adoption:
         if not in_use:
             remove_file(self._settings, RECORD)
 
-    def _load(self) -> Record | None:
+    def _load(self) -> AdoptionRecord | None:
         try:
-            record = Record(**json.loads((self._settings.data / RECORD).read_bytes()))
+            record = AdoptionRecord(**json.loads((self._settings.data / RECORD).read_bytes()))
         except (OSError, ValueError, TypeError):
             return None
         return record if record.member == self._member else None
 
-    def _save(self, record: Record) -> None:
+    def _save(self, record: AdoptionRecord) -> None:
         write_file(self._settings, RECORD, json.dumps(asdict(record)))
 
 

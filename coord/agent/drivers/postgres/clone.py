@@ -9,7 +9,7 @@ from typing import Final
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectory, run_tool
 from coord.agent.drivers.postgres.rewind import CannotRewind, Rewinder, make_standby
 from coord.agent.drivers.postgres.server import FIRST, Server, slot_of
-from coord.agent.drivers.postgres.timeline import Control, read_control
+from coord.agent.drivers.postgres.timeline import ControlFile, read_control
 from coord.agent.drivers.postgres.tools import Tools
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import leads_elsewhere
@@ -55,7 +55,7 @@ class Cloner:
         await self.directory.recover()
         await self.directory.in_thread(self._rewinder.restore_standby_signal)
 
-    async def create(self) -> Control:
+    async def create(self) -> ControlFile:
         """A new database, staged until `finish_creation`."""
         settings, directory = self._settings, self.directory
         new = await directory.stage()
@@ -71,7 +71,7 @@ class Cloner:
             await directory.discard_staged()
             raise Unavailable(f"initdb failed ({status}); see the agent's log")
 
-        def finish() -> Control:
+        def finish() -> ControlFile:
             password.unlink()
             with (new / "pg_hba.conf").open("a") as file:
                 file.write(ACCESS)
@@ -216,5 +216,5 @@ class Cloner:
             files.write(own, "\n".join((*lines, *command, "")), self._settings)
 
 
-def _control(directory: Path) -> Control:
+def _control(directory: Path) -> ControlFile:
     return read_control((directory / POSTGRES.marker).read_bytes())

@@ -21,24 +21,24 @@ from coord.agent.actions import RoleChange
 from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
-from coord.agent.drivers.group_record import GroupState, SyncState
+from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.drivers.lineage import Acks, Action
+from coord.agent.drivers.lineage import Acks, PromotionStep
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres import eligibility, rejoin
 from coord.agent.drivers.postgres.clone import Cloner
 from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
-from coord.agent.drivers.postgres.primary import Primary
+from coord.agent.drivers.postgres.primary import PrimaryMonitor
 from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
 from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.drivers.postgres.standby import Standby
+from coord.agent.drivers.postgres.standby import StandbyMonitor
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
-from coord.agent.drivers.postgres.timeline import Control
+from coord.agent.drivers.postgres.timeline import ControlFile
 from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
@@ -79,29 +79,29 @@ class PostgresDriver(DatabaseDriver):
         self._server = server = Server(settings, identity.id)
         self._cloner = Cloner(server, identity.id, processes)
         self._lock = DataDirectoryLock(settings.data, PID_FILE)
-        self._sync_state = SyncState(identity, clock, self.session)
+        self._group_record = GroupRecord(identity, clock, self.session)
         self._lineage = LineageTracker(
-            identity, self._sync_state, clock, settings, Acks.ALL, self._read_peer
+            identity, self._group_record, clock, settings, Acks.ALL, self._read_peer
         )
         self._context = Context(
-            identity, server, self._sync_state, self._lineage, clock, self.request_restart
+            identity, server, self._group_record, self._lineage, clock, self.request_restart
         )
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
-        self._monitor: Primary | ResumedPrimary | Standby | None = None
+        self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
         self._problem = ""
         """Why the server could not be prepared or promoted."""
         self._refusal = ""
         """Why the last promotion was refused. It holds until the next comparison."""
         self._must_compare = False
         self._resuming: asyncio.Task[None] | None = None
-        self._unadopted: Control | None = None
+        self._unadopted: ControlFile | None = None
         """Data that no agent has run yet, until the group is known to have a database."""
         with suppress(StorageError, OSError):  # `prepare` reports it.
             self._unadopted = None if server.marked(MANAGED_CONF) else server.control()
 
     def use_failsafe(self, failsafe: FailsafeState) -> None:
-        self._sync_state.failsafe = failsafe
+        self._group_record.failsafe = failsafe
 
     async def _read_peer(self, address: str) -> History | None:
         return await eligibility.read_peer(self._context, address)
@@ -111,7 +111,7 @@ class PostgresDriver(DatabaseDriver):
     @property
     def problem(self) -> str:  # type: ignore[override]
         running = self._monitor.problem if self._monitor else ""
-        stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
+        stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         problem = self._problem or running or self._health.problem
         return problem or check_disk_space(self._server.data) or unchecked
@@ -173,7 +173,7 @@ class PostgresDriver(DatabaseDriver):
             continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
-    async def _check_data(self, group_state: GroupState | None) -> Control | None:
+    async def _check_data(self, group_state: GroupState | None) -> ControlFile | None:
         if group_state and group_state.data:
             self._unadopted = None
             await self._finish_creation(group_state.data)
@@ -187,13 +187,18 @@ class PostgresDriver(DatabaseDriver):
     async def _prepare_primary(self, role_context: RoleContext) -> None:
         server, last = self._server, self._monitor
         same_term = (
-            isinstance(last, Primary) and last.term == role_context.term and not last.problem
+            isinstance(last, PrimaryMonitor) and last.term == role_context.term and not last.problem
         )
-        if isinstance(last, Primary) and same_term and server.control() and not server.is_standby:
+        if (
+            isinstance(last, PrimaryMonitor)
+            and same_term
+            and server.control()
+            and not server.is_standby
+        ):
             await last.write_settings()
             return
         with _retried():
-            group_state = await self._sync_state.read()
+            group_state = await self._group_record.read()
         control = await self._check_data(group_state)
         if control is None and group_state.data:
             raise StorageError(
@@ -209,7 +214,7 @@ class PostgresDriver(DatabaseDriver):
             await self._require_no_database()  # A member may have joined meanwhile.
         elif await self._may_skip_recovery(role_context, control, group_state):
             own = rejoin.stored_history(server, control.timeline, control.checkpoint)
-        elif isinstance(last, Standby) and last.stalled and server.marked(REWIND):
+        elif isinstance(last, StandbyMonitor) and last.stalled and server.marked(REWIND):
             # Hot standby cannot start from a checkpoint with too many open subtransactions.
             own = rejoin.replayed_history(server, control)
             with _retried():
@@ -217,7 +222,7 @@ class PostgresDriver(DatabaseDriver):
         else:
             await self._start_standby("", candidate=True)
             return
-        primary = Primary(self._context, role_context)
+        primary = PrimaryMonitor(self._context, role_context)
         with _retried():
             await primary.claim(group_state, control.data, own)
         await self._finish_creation(control.data)
@@ -233,7 +238,7 @@ class PostgresDriver(DatabaseDriver):
                 raise StorageError(reason, directory=self._server.data)
 
     async def _may_skip_recovery(
-        self, role_context: RoleContext, control: Control, group_state: GroupState
+        self, role_context: RoleContext, control: ControlFile, group_state: GroupState
     ) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
@@ -256,14 +261,14 @@ class PostgresDriver(DatabaseDriver):
         # It keeps its timeline, so no member that is down may be ahead of it.
         current = self._lineage.verified or continuity.unchanged(server.data)
         current = current or all(self._lineage.peers.values())
-        return current and decision.action is Action.PROMOTE and not decision.reason
+        return current and decision.action is PromotionStep.PROMOTE and not decision.reason
 
     async def _prepare_standby(self) -> None:
         server, context, cloner = self._server, self._context, self._cloner
         group_state, source = None, None
         with suppress(CoordError, TimeoutError):
             async with asyncio.timeout(OFFLINE_S):
-                group_state = await self._sync_state.read()
+                group_state = await self._group_record.read()
         if cloner.directory.reinit_requested():
             with suppress(Unavailable):
                 source = await rejoin.find_source(context, OFFLINE_S, wait=False)
@@ -298,7 +303,7 @@ class PostgresDriver(DatabaseDriver):
             # In this order: afterwards only REWIND shows that the server was writable.
             for mark in (REWIND, "standby.signal"):
                 await self._context.write(partial(server.mark, mark))
-        standby = self._monitor = Standby(self._context, self._cloner.directory)
+        standby = self._monitor = StandbyMonitor(self._context, self._cloner.directory)
         await standby.write_settings(address)
         standby.candidate = candidate
         standby.problem, self._refusal = "" if candidate else self._refusal, ""
@@ -310,17 +315,17 @@ class PostgresDriver(DatabaseDriver):
         self._lock.resume()
         self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
         if not role_context.term:
-            self._monitor = Standby(self._context, self._cloner.directory)
+            self._monitor = StandbyMonitor(self._context, self._cloner.directory)
             self._monitor.start()
         elif not self._server.is_standby:
-            if self._sync_state.failsafe.enabled:
+            if self._group_record.failsafe.enabled:
                 self._monitor = ResumedPrimary(self._context)
                 self._monitor.start()
             self._resuming = asyncio.create_task(self._resume_primary(role_context))
 
     async def _resume_primary(self, role_context: RoleContext) -> None:
         while True:
-            if self._sync_state.failsafe.offline:
+            if self._group_record.failsafe.offline:
                 await asyncio.sleep(CYCLE_S)
                 continue
             try:
@@ -346,7 +351,7 @@ class PostgresDriver(DatabaseDriver):
                 server.mark(FIRST, on=False)
         elif change == RoleChange.DEMOTE:
             await self._demote()
-        elif isinstance(self._monitor, Standby):
+        elif isinstance(self._monitor, StandbyMonitor):
             # The owner may refuse to open. The monitor redirects an adopted standby once it has.
             other = role_context.primary not in ("", role_context.member)
             if other and not server.keeps_upstream:
@@ -358,7 +363,7 @@ class PostgresDriver(DatabaseDriver):
     async def _demote(self) -> None:
         """Prepares the primary for shutdown. The supervisor stops the server afterwards."""
         server = self._server
-        if not isinstance(self._monitor, Primary):
+        if not isinstance(self._monitor, PrimaryMonitor):
             return
         if (
             check_disk_space(server.data)
@@ -376,17 +381,19 @@ class PostgresDriver(DatabaseDriver):
         """Returns when the server accepts writes and is monitored as the primary."""
         monitor, self._must_compare = self._monitor, False
         with _retried():
-            if isinstance(monitor, Standby):
+            if isinstance(monitor, StandbyMonitor):
                 monitor.candidate = True
                 state = await read_final_state(monitor.session)
                 if not state.in_recovery:
                     monitor.fence()
                     raise RetryLater(monitor.problem)
             else:
-                with closing(Session(self._server)) as session:
+                with closing(SqlSession(self._server)) as session:
                     state = await read_final_state(session)
             primary = (
-                monitor if isinstance(monitor, Primary) else await self._claim(role_context, state)
+                monitor
+                if isinstance(monitor, PrimaryMonitor)
+                else await self._claim(role_context, state)
             )
             if monitor is not None:
                 monitor.stop()
@@ -402,8 +409,8 @@ class PostgresDriver(DatabaseDriver):
         with _retried():
             await primary.start(promoted=state.in_recovery)
 
-    async def _claim(self, role_context: RoleContext, state: ServerState) -> Primary:
-        group_state, control = await self._sync_state.read(), self._server.control()
+    async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
+        group_state, control = await self._group_record.read(), self._server.control()
         if control is None:
             raise StorageError(f"{self._server.data} is empty", directory=self._server.data)
         own = (
@@ -416,7 +423,7 @@ class PostgresDriver(DatabaseDriver):
             await self._require_promotable(role_context, state.stored, group_state)
         if state.in_recovery:
             own |= state.applied  # Not `stored`, which may end inside a record.
-        primary = Primary(self._context, role_context)
+        primary = PrimaryMonitor(self._context, role_context)
         await primary.claim(group_state, control.data, own, runs=not state.in_recovery)
         return primary
 
@@ -424,7 +431,7 @@ class PostgresDriver(DatabaseDriver):
         self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> None:
         self._problem = self._refusal = await self._objection(role_context, own, group_state)
-        if isinstance(self._monitor, Standby):
+        if isinstance(self._monitor, StandbyMonitor):
             self._monitor.problem = ""
         if self._problem:
             raise RetryLater(self._problem)
@@ -442,7 +449,7 @@ class PostgresDriver(DatabaseDriver):
         ):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
-        return "" if decision.action is Action.PROMOTE else decision.reason
+        return "" if decision.action is PromotionStep.PROMOTE else decision.reason
 
     async def _await_promotion(self) -> None:
         """Replay of the remaining WAL may take any time, as long as it advances."""

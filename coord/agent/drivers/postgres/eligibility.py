@@ -6,7 +6,7 @@ from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import REWIND, Server
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_final_state, read_identifier
 
 
@@ -58,7 +58,7 @@ def manual_promotion_reason(context: Context, group_state: GroupState) -> str:
 async def read_peer(context: Context, address: str) -> History | None:
     """Reads another member's WAL position for `LineageTracker`; None if it cannot be used yet."""
     control = context.server.control()
-    with closing(Session(context.server, address)) as session:
+    with closing(SqlSession(context.server, address)) as session:
         if control is None or await read_identifier(session) != control.data:
             return History()
         state = await read_final_state(session)
@@ -66,7 +66,7 @@ async def read_peer(context: Context, address: str) -> History | None:
     if state.in_recovery and not at_end:
         return None
     if state.needs_rewind or not state.in_recovery:
-        last_primary = (await context.sync_state.read()).record.primary
+        last_primary = (await context.group_record.read()).record.primary
         if last_primary and context.lineage.addresses.get(last_primary) != address:
             return None  # Promoted by hand: its timeline is newer, but not the group's.
     return state.stored

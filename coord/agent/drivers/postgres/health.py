@@ -8,7 +8,7 @@ from typing import Final
 
 from coord.agent.drivers.postgres.connections import libpq_message
 from coord.agent.drivers.postgres.server import PID_FILE, Server
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.errors import CoordError
 from coord.ports import Clock, NodeMs
 from coord.system.process import process_stat
@@ -49,7 +49,7 @@ class HealthCheck:
     async def run(self) -> str:
         """Returns a failure only if a restart or a failover could help."""
         try:
-            with closing(Session(self._server)) as session:
+            with closing(SqlSession(self._server)) as session:
                 await session.query(QUERY)
         except CoordError as error:
             return "" if await self._tolerates(error) else error.message

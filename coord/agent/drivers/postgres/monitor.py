@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Final
 
-from coord.agent.drivers.group_record import SyncState
+from coord.agent.drivers.group_record import GroupRecord
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres.server import Server
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError
@@ -29,7 +29,7 @@ class Context:
 
     identity: Identity
     server: Server
-    sync_state: SyncState
+    group_record: GroupRecord
     lineage: LineageTracker
     clock: Clock
     restart: Callable[[str], None]
@@ -40,7 +40,7 @@ class Context:
         await asyncio.get_running_loop().run_in_executor(self._writer, change)
 
     async def other_members(self) -> list[str]:
-        members = await self.sync_state.client.members(self.identity.group)
+        members = await self.group_record.client.members(self.identity.group)
         return [one.member for one in members if one.member != self.identity.id]
 
 
@@ -52,7 +52,7 @@ class Monitor:
         self.progress: int | None = None
         self.replication: Replication | None = None
         self._tasks: list[asyncio.Task[None]] = []
-        self._sessions: list[Session] = []
+        self._sessions: list[SqlSession] = []
 
     def stop(self) -> None:
         for task in self._tasks:

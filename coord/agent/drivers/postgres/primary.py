@@ -13,7 +13,7 @@ from coord.agent.drivers.postgres import slots, verify
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import slot_of
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
 from coord.agent.drivers.settings import SynchronousMode
@@ -36,7 +36,7 @@ WHERE wait_event = 'SyncRep' LIMIT 1"""
 that waited for a lost standby would wait until the next periodic report."""
 
 
-class Primary(Monitor):
+class PrimaryMonitor(Monitor):
     def __init__(self, context: Context, role_context: RoleContext) -> None:
         super().__init__()
         self.term = role_context.term
@@ -45,9 +45,9 @@ class Primary(Monitor):
         self._server = context.server
         self._synchronous_mode = context.server.settings.synchronous_mode
         self._sync = SyncStandbys(context.identity.id, self._synchronous_mode)
-        self._session = Session(context.server)
+        self._session = SqlSession(context.server)
         self._sessions.append(self._session)
-        self._settings = verify.ServerSettings(context.server, self._session)
+        self._settings = verify.SettingsReader(context.server, self._session)
         self._accepts_writes = False
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
@@ -123,7 +123,7 @@ class Primary(Monitor):
             self._tasks.append(asyncio.create_task(self.checkpoint()))
 
     async def checkpoint(self) -> None:
-        session = Session(self._server)
+        session = SqlSession(self._server)
         with suppress(CoordError):
             await session.query("CHECKPOINT")
         session.close()
@@ -172,7 +172,7 @@ class Primary(Monitor):
         sync, clock = self._sync, self._context.clock
         now = clock.node_ms()
         while step := sync.next(now, position, streaming):
-            if isinstance(step, SetPromotable) and self._context.sync_state.failsafe.offline:
+            if isinstance(step, SetPromotable) and self._context.group_record.failsafe.offline:
                 return  # The list is frozen, and commits keep waiting for all of it.
             sync.tried(step)
             match step:
@@ -198,7 +198,7 @@ class Primary(Monitor):
         await self._context.lineage.refresh(state.applied, complete)
 
     async def _maintain_slots(self) -> float:
-        if self._context.sync_state.failsafe.offline:
+        if self._context.group_record.failsafe.offline:
             return SLOTS_CYCLE_S
         self._members = await self._context.other_members()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)

@@ -11,14 +11,14 @@ from typing import Final
 from coord.agent.drivers import lineage
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.clone import Cloner
 from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
-from coord.agent.drivers.postgres.timeline import Control
+from coord.agent.drivers.postgres.timeline import ControlFile
 from coord.errors import CoordError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -56,11 +56,11 @@ async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Sour
 
 
 async def _read_source(context: Context) -> Source:
-    owner = await context.sync_state.client.primary(context.identity.group)
+    owner = await context.group_record.client.primary(context.identity.group)
     if owner is None or owner.member == context.identity.id:
         raise Unavailable("no other member is primary")
-    group_state = await context.sync_state.read()
-    with closing(Session(context.server, owner.address)) as session:
+    group_state = await context.group_record.read()
+    with closing(SqlSession(context.server, owner.address)) as session:
         state, identifier = await read_state(session), await read_identifier(session)
     if (
         state.in_recovery
@@ -82,7 +82,7 @@ def stored_history(server: Server, timeline: int, position: int) -> History:
     return History.postgres(timeline, position, text)
 
 
-def replayed_history(server: Server, control: Control) -> History:
+def replayed_history(server: Server, control: ControlFile) -> History:
     """What a stopped server has at least replayed. For a crashed primary that has since reached
     the end of its WAL as a standby, this is all that it has."""
     replayed = stored_history(server, control.timeline, control.checkpoint)
@@ -93,7 +93,7 @@ def replayed_history(server: Server, control: Control) -> History:
     return replayed
 
 
-def needs_repair(server: Server, control: Control, source: Source) -> bool:
+def needs_repair(server: Server, control: ControlFile, source: Source) -> bool:
     if not server.is_standby or server.marked(REWIND) or server.marked(CLONE):
         return True
     # A diverged standby that has seen the new history file refuses to start, so it cannot be asked.
@@ -103,7 +103,7 @@ def needs_repair(server: Server, control: Control, source: Source) -> bool:
     return server.marked(REWIND)
 
 
-async def repair(context: Context, cloner: Cloner, control: Control, source: Source) -> None:
+async def repair(context: Context, cloner: Cloner, control: ControlFile, source: Source) -> None:
     """Rewinds or clones, unless the lineage rules require this copy to be kept."""
     server = context.server
     segments = (path.name for path in (server.data / "pg_wal").iterdir())
@@ -123,11 +123,11 @@ async def repair(context: Context, cloner: Cloner, control: Control, source: Sou
         log_missing=not diverged,
     )
     reason = f"its timeline {timeline} is not the primary's" if diverged else decision.reason
-    if decision.action is Action.REWIND:
+    if decision.action is PromotionStep.REWIND:
         log.info("rewinding to the data of %s", source.address)
         context.lineage.reset()
         await cloner.rewind(source.address, expendable=decision.expendable)
-    elif decision.action is Action.RECLONE:
+    elif decision.action is PromotionStep.RECLONE:
         await clone(context, cloner, source, reason, expendable=decision.expendable)
 
 

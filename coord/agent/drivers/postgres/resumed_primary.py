@@ -2,7 +2,7 @@
 
 from coord.agent.drivers.postgres import verify
 from coord.agent.drivers.postgres.monitor import Context, Monitor
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_state
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
@@ -13,7 +13,7 @@ class ResumedPrimary(Monitor):
 
     def __init__(self, context: Context) -> None:
         super().__init__()
-        self._session = Session(context.server)
+        self._session = SqlSession(context.server)
         self._sessions.append(self._session)
 
     def start(self) -> None:

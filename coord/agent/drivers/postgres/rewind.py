@@ -8,7 +8,7 @@ from typing import Final
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectory
 from coord.agent.drivers.postgres.server import REWIND, Server
 from coord.agent.drivers.postgres.timeline import lsn
-from coord.agent.drivers.postgres.tools import Result, Tools
+from coord.agent.drivers.postgres.tools import ToolResult, Tools
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import Unavailable
@@ -173,7 +173,7 @@ class Rewinder:
         await self._directory.keep_wal(segments, reason, expendable=expendable)
 
 
-def _raise_failure(result: Result) -> None:
+def _raise_failure(result: ToolResult) -> None:
     if result.failed and "could not restore file" in result.output:
         raise Unavailable(
             "pg_rewind needs WAL that restore_command does not deliver: repair the archive, or run "

@@ -22,7 +22,7 @@ from coord.agent.drivers.postgres.connections import Connector, one_line, rows
 from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.parameters import LIMITS, RECOVERY_TARGETS
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.drivers.postgres.timeline import Control, read_control
+from coord.agent.drivers.postgres.timeline import ControlFile, read_control
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError, StorageError, Unavailable
 
@@ -45,7 +45,7 @@ def slot_of(member: str) -> str:
     return f"coord_{plain}_{hashlib.sha256(member.encode()).hexdigest()[:8]}"
 
 
-def load_control(data: Path) -> Control | None:
+def load_control(data: Path) -> ControlFile | None:
     """None if the data directory is empty. Raises StorageError."""
     try:
         return read_control((data / "global/pg_control").read_bytes())
@@ -98,7 +98,7 @@ class Server:
 
     # ---- state files ----
 
-    def control(self) -> Control | None:
+    def control(self) -> ControlFile | None:
         return load_control(self.data)
 
     @property

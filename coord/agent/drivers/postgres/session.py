@@ -15,7 +15,7 @@ OPTIONS: Final = "-c jit=off -c statement_timeout=0"
 """No synchronous_commit here: monitoring must see the value that clients get."""
 
 
-class Session:
+class SqlSession:
     """Connects on first use and after an error."""
 
     def __init__(self, server: Server, address: str = "") -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from coord.agent.drivers.postgres.server import slot_of
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 
 log = logging.getLogger("coord.agent")
 
@@ -23,7 +23,7 @@ DROP: Final = "SELECT pg_drop_replication_slot(%s)"
 ADVANCE: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 
 
-class Slot(NamedTuple):
+class ReplicationSlot(NamedTuple):
     logical: bool
     active: bool
     restart_lsn: int | None
@@ -33,13 +33,13 @@ class Slot(NamedTuple):
     synced: bool
 
 
-async def read_slots(session: Session) -> dict[str, Slot]:
-    return {name: Slot(*rest) for name, *rest in await session.query(SLOTS)}
+async def read_slots(session: SqlSession) -> dict[str, ReplicationSlot]:
+    return {name: ReplicationSlot(*rest) for name, *rest in await session.query(SLOTS)}
 
 
 async def maintain_member_slots(
-    session: Session, members: Iterable[str], *, standby: bool
-) -> dict[str, Slot]:
+    session: SqlSession, members: Iterable[str], *, standby: bool
+) -> dict[str, ReplicationSlot]:
     """Creates, replaces and drops physical slots. Returns the slots that it left unchanged.
 
     Standbys have them too, so that the others can follow at once after a promotion.
@@ -61,7 +61,10 @@ async def maintain_member_slots(
 
 
 async def mirror_slots(
-    session: Session, own: dict[str, Slot], primary: dict[str, Slot], replayed: int
+    session: SqlSession,
+    own: dict[str, ReplicationSlot],
+    primary: dict[str, ReplicationSlot],
+    replayed: int,
 ) -> None:
     """Makes a standby retain the WAL that its primary retains for other members, and no more."""
     for name, slot in own.items():
@@ -78,7 +81,7 @@ async def mirror_slots(
                 await session.query(ADVANCE, name, f"{to >> 32:X}/{to & 0xFFFFFFFF:X}")
 
 
-def logical_slot_warning(slots: dict[str, Slot], version: int) -> str:
+def logical_slot_warning(slots: dict[str, ReplicationSlot], version: int) -> str:
     names = sorted(name for name, slot in slots.items() if slot.logical and not slot.failover)
     if not names:
         return ""

@@ -8,12 +8,12 @@ from typing import Final
 
 from coord.agent.drivers.data_directory import DataDirectory
 from coord.agent.drivers.group_record import GroupState
-from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
@@ -56,7 +56,7 @@ class Upstream:
     at_ms: NodeMs
 
 
-class Standby(Monitor):
+class StandbyMonitor(Monitor):
     """The standby's monitor. It lasts until the server stops or is promoted."""
 
     def __init__(self, context: Context, directory: DataDirectory) -> None:
@@ -65,9 +65,9 @@ class Standby(Monitor):
         """The member holds a term, so the promotion sets `problem`, not this monitor."""
         self.stalled = False
         """It has replayed what it has, and needs more WAL before it accepts connections."""
-        self.session = Session(context.server)
-        self._remote = Session(context.server)
-        self._last_primary = Session(context.server)
+        self.session = SqlSession(context.server)
+        self._remote = SqlSession(context.server)
+        self._last_primary = SqlSession(context.server)
         self._sessions = [self.session, self._remote, self._last_primary]
         self._answered_ms: NodeMs | None = None
         """When a node last named the primary."""
@@ -220,7 +220,7 @@ class Standby(Monitor):
     async def _check_last_primary(self) -> None:
         """In failsafe mode the primary continues without nodes. This keeps lag and sync state
         known, and releases the WAL that this server retains for other members."""
-        context, failsafe = self._context, self._context.sync_state.failsafe
+        context, failsafe = self._context, self._context.group_record.failsafe
         now, primary = context.clock.node_ms(), failsafe.primary
         answered = self._answered_ms is not None and now - self._answered_ms < UNANSWERED_MS
         other = primary is not None and primary.member != context.identity.id
@@ -240,11 +240,11 @@ class Standby(Monitor):
         context = self._context
         if self.candidate:
             return None
-        group_state = await context.sync_state.read()
+        group_state = await context.group_record.read()
         if reason := eligibility.check_system_identifier(context, group_state):
             self._restart(reason)
             return None
-        owner = await context.sync_state.client.primary(context.identity.group)
+        owner = await context.group_record.client.primary(context.identity.group)
         self._answered_ms = context.clock.node_ms()
         if owner is not None and owner.member == context.identity.id:
             if self.stalled and self._server.marked(REWIND):
@@ -277,7 +277,9 @@ class Standby(Monitor):
             await self._compare(own, upstream.state, group_state)
         return UNVERIFIED_CYCLE_S if upstream and not context.lineage.verified else None
 
-    async def _read_primary(self, address: str, session: Session | None = None) -> Upstream | None:
+    async def _read_primary(
+        self, address: str, session: SqlSession | None = None
+    ) -> Upstream | None:
         """None unless the server there answers and accepts writes."""
         remote = session or self._remote
         if remote.address != address:
@@ -324,11 +326,11 @@ class Standby(Monitor):
             can_rewind=True,
             log_missing=starved and not own.has_archive,
         )
-        if decision.action is Action.WAIT:
+        if decision.action is PromotionStep.WAIT:
             self._blocked = decision.reason
-        elif decision.action is not Action.FOLLOW:
+        elif decision.action is not PromotionStep.FOLLOW:
             log.warning("this standby cannot follow %s: %s", address, decision.reason)
-            server.mark(REWIND if decision.action is Action.REWIND else CLONE)
+            server.mark(REWIND if decision.action is PromotionStep.REWIND else CLONE)
             self._restart(decision.reason)
         elif server.marked(REWIND):
             self._restart(f"it must be rewound before it can follow {address}")

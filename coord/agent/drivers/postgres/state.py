@@ -6,7 +6,7 @@ from typing import Final
 
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres.server import REWIND
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 
 REPLAY_POLL_S: Final = 0.02
 REPLAY_STALLED_POLLS: Final = 50
@@ -85,13 +85,13 @@ class ServerState:
         return self.wait_event in ("RecoveryRetrieveRetryInterval", "RecoveryWalStream")
 
 
-async def read_state(session: Session) -> ServerState:
+async def read_state(session: SqlSession) -> ServerState:
     (positions,) = await session.query(POSITIONS)
     (timeline,) = await session.query(TIMELINE)
     return ServerState(*positions, *timeline)
 
 
-async def read_final_state(session: Session) -> ServerState:
+async def read_final_state(session: SqlSession) -> ServerState:
     """Waits until the end of the server's WAL is known, or replay stands still. A standby accepts
     queries before it has replayed its own disk, and reports too low a position until then."""
     last, unchanged = -1, 0
@@ -106,6 +106,6 @@ async def read_final_state(session: Session) -> ServerState:
         await asyncio.sleep(REPLAY_POLL_S)
 
 
-async def read_identifier(session: Session) -> str:
+async def read_identifier(session: SqlSession) -> str:
     """The system identifier, unsigned as in pg_control."""
     return str((await session.query(IDENTIFIER))[0][0] % 2**64)

@@ -18,7 +18,7 @@ _BRANCH: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTI
 
 
 @dataclass(frozen=True, slots=True)
-class Control:
+class ControlFile:
     """The fields of pg_control that the driver uses."""
 
     data: str
@@ -29,12 +29,12 @@ class Control:
     """It was shut down cleanly as a primary."""
 
 
-def read_control(stored: bytes) -> Control:
+def read_control(stored: bytes) -> ControlFile:
     """Parses the contents of pg_control. Raises ValueError if it is truncated."""
     if len(stored) < _CONTROL.size:
         raise ValueError("pg_control is truncated")
     data, _, _, state, _, checkpoint, _, timeline = _CONTROL.unpack_from(stored)
-    return Control(str(data), timeline, checkpoint, state == _SHUT_DOWN)
+    return ControlFile(str(data), timeline, checkpoint, state == _SHUT_DOWN)
 
 
 def lsn(text: str) -> int:

@@ -16,7 +16,7 @@ log = logging.getLogger("coord.agent")
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class ToolResult:
     program: str
     status: ExitStatus
     output: str
@@ -48,7 +48,7 @@ class Tools:
             return str((find_programs(version) or self._settings.programs) / program)
         return str(self._settings.program(program))
 
-    async def run(self, argv: Sequence[str], *, quiet: bool = False) -> Result:
+    async def run(self, argv: Sequence[str], *, quiet: bool = False) -> ToolResult:
         """As the server's account, with messages in English. Empties the scratch directory."""
         file = await self._directory.scratch() / "output"
         shell = ("sh", "-c", 'exec "$@" </dev/null >"$0" 2>&1', str(file), *argv)
@@ -60,4 +60,4 @@ class Tools:
         )
         for line in () if quiet else output.splitlines():
             log.info("%s", line)
-        return Result(argv[0].rpartition("/")[2], status, output)
+        return ToolResult(argv[0].rpartition("/")[2], status, output)

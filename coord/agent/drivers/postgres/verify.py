@@ -12,7 +12,7 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
-from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
@@ -91,7 +91,7 @@ class EffectiveSettings:
         return f"{name} is '{self.values[name]}' (from {self.sources[name]})"
 
 
-async def read_settings(session: Session) -> EffectiveSettings:
+async def read_settings(session: SqlSession) -> EffectiveSettings:
     found = await session.query(EFFECTIVE)
     values = {name: value for name, value, _ in found}
     sources = {name: source for name, _, source in found}
@@ -102,14 +102,14 @@ async def read_settings(session: Session) -> EffectiveSettings:
     return EffectiveSettings(values, sources)
 
 
-class ServerSettings:
+class SettingsReader:
     """Reads the settings that a new client would get.
 
     An idle session rereads the files only at its next query. If they have changed again by then,
     it disagrees with the postmaster. So after a reload a new connection is used.
     """
 
-    def __init__(self, server: Server, session: Session) -> None:
+    def __init__(self, server: Server, session: SqlSession) -> None:
         self._server = server
         self._session = session
         self._agreed_at: str | None = None
@@ -121,7 +121,7 @@ class ServerSettings:
         settings = await read_settings(self._session)
         ((loaded, broken),) = await self._session.query(LAST_RELOAD)
         if broken or loaded != self._agreed_at:
-            with suppress(CoordError), closing(Session(self._server)) as new:
+            with suppress(CoordError), closing(SqlSession(self._server)) as new:
                 current = await read_settings(new)
                 self._agreed_at = loaded if current.values == settings.values else None
                 return current

@@ -27,7 +27,7 @@ PER_COPY: Final = {DATA: 1, WAL: 10}
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class SetAsideCopy:
     record: Path
     kind: str
     paths: tuple[Path, ...]
@@ -42,7 +42,7 @@ class SetAside:
         self._settings = settings
         self._directories = [work / REPLACED for work in dict.fromkeys(works)]
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[SetAsideCopy]:
         """Oldest first, without those that an operator has removed."""
         return [entry for entry in self._recorded() if files.entries(entry.paths[0])]
 
@@ -90,18 +90,20 @@ class SetAside:
         found = (path for one in self._directories for path in files.entries(one))
         return sorted(found, key=lambda path: path.name.partition("-")[0].zfill(12))
 
-    def _recorded(self) -> list[Entry]:
+    def _recorded(self) -> list[SetAsideCopy]:
         return [_read(path) for path in self._listing() if path.match("[0-9]*-*-*Z.json")]
 
 
-def _read(record: Path) -> Entry:
+def _read(record: Path) -> SetAsideCopy:
     kind, beside = record.name.split("-")[1], record.with_suffix("")
     try:
         fields = json.loads(record.read_text())
         first, *others = paths = tuple(map(Path, fields["paths"]))
         if beside.exists() and first != beside:  # Moved or copied here: the paths are not ours.
-            return Entry(record, kind, (beside,), fields["reason"], expendable=False)
+            return SetAsideCopy(record, kind, (beside,), fields["reason"], expendable=False)
         ours = first == beside and all(one.parts[-2:] == beside.parts[-2:] for one in others)
-        return Entry(record, kind, paths, fields["reason"], ours and fields["expendable"] is True)
+        return SetAsideCopy(
+            record, kind, paths, fields["reason"], ours and fields["expendable"] is True
+        )
     except (ValueError, KeyError, TypeError):
-        return Entry(record, kind, (beside,), "its record is damaged", expendable=False)
+        return SetAsideCopy(record, kind, (beside,), "its record is damaged", expendable=False)
