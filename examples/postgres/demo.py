@@ -10,8 +10,9 @@ import sys
 import time
 
 from coord.daemon.local import LOOPBACK
+from tools.harness.group import PASSWORD
 from tools.harness.haproxy import haproxy
-from tools.harness.postgres import PASSWORD, PostgresGroup
+from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient
 
 PAUSE_S = 1.0
