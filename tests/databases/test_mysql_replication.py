@@ -28,7 +28,7 @@ def counter(host, name):
 
 
 def promotable(primary):
-    return primary.log().rpartition("(who may follow): ")[2].partition("\n")[0]
+    return primary.log().rpartition("promotable standbys: ")[2].partition("\n")[0]
 
 
 def clones(host):

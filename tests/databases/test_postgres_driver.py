@@ -80,10 +80,10 @@ def test_a_setting_that_is_overridden_again_during_the_reload_stops_no_primary(m
     a.sql("SELECT pg_reload_conf()")
     wait_for(lambda: a.log().count("restoring the agent's") >= 5 or "ignores" in a.log())
     assert "ignores the agent's settings" not in a.log()
-    assert a.log().rpartition("(who may follow): ")[2].startswith("none")
+    assert a.log().rpartition("promotable standbys: ")[2].startswith("none")
 
     marker.unlink()
-    wait_for(lambda: a.log().rpartition("(who may follow): ")[2].startswith(b.name))
+    wait_for(lambda: a.log().rpartition("promotable standbys: ")[2].startswith(b.name))
     assert (a.value(STARTED), a.value(NAMES)) == (started, names)
 
 
@@ -257,7 +257,7 @@ def test_strict_stops_a_primary_whose_setting_cannot_be_restored(make_cluster):
     conf.write_text(original + "a syntax error makes the server ignore every reload\n")
     os.kill(agent, signal.SIGCONT)
     wait_for(lambda: "commits wait for no standby" in a.log() and not a.writable())
-    assert a.log().rpartition("(who may follow): ")[2].startswith("none")
+    assert a.log().rpartition("promotable standbys: ")[2].startswith("none")
     conf.write_text(original)
     assert cluster.primary() is a
     assert a.value(NAMES)

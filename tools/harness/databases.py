@@ -9,6 +9,7 @@ with Cluster("mariadb", synchronous="strict") as cluster:
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -338,8 +339,9 @@ class Cluster:
         wait_for(lambda: standby.probe("standby") == 200, f"{standby} is in service")
 
         def listed() -> bool:
-            _, found, rest = primary.log().rpartition("who may follow")
-            return bool(found) and standby.name in rest.partition("\n")[0]
+            # The agents of 0.1.0, which the upgrade tests run, write "who may follow".
+            lists = re.findall(r"(?:promotable standbys|who may follow\)?): (.*)", primary.log())
+            return bool(lists) and standby.name in lists[-1]
 
         if self.database == "postgres":
             wait_for(listed, f"{standby} can be promoted")

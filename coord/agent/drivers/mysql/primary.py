@@ -127,7 +127,7 @@ class PrimaryMonitor:
 
     def _set_recorded(self, listed: tuple[str, ...]) -> None:
         self._recorded = listed
-        log.info("promotable standbys (who may follow): %s", ", ".join(listed) or "none")
+        log.info("promotable standbys: %s", ", ".join(listed) or "none")
 
     def _waits(self) -> bool:
         return self._synchronous_mode == SynchronousMode.STRICT or (

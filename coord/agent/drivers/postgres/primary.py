@@ -223,6 +223,6 @@ class PrimaryMonitor(Monitor):
 
     def _log_promotable(self) -> None:
         log.info(
-            "promotable standbys (who may follow): %s",
+            "promotable standbys: %s",
             ", ".join(self._sync.promotable[1:]) or "none",
         )
