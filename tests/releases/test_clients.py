@@ -62,11 +62,16 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
             b = await hosts.agent("b", PRIMARY_ONLY)
             await b.until(role="standby")
 
-            shutil.rmtree(previous_release / "coord")
-            shutil.copytree(Path(coord.__file__).parent, previous_release / "coord")
-            await succeeds(previous_release, cluster, *agent, "reload")
-            after = await a.until(role="primary")
-            assert after["agent"] != before["agent"]
+            installed, new = previous_release / "coord", Path(coord.__file__).parent
+            old = shutil.copytree(installed, tmp_path / "old-coord")
+            after = before
+            # Once for each old release, the new agent also hands back to the old one.
+            for release in (new, old, new) if fault == "frozen agent" else (new,):
+                shutil.rmtree(installed)
+                shutil.copytree(release, installed)
+                await succeeds(previous_release, cluster, *agent, "reload")
+                replaced, after = after, await a.until(role="primary")
+                assert after["agent"] != replaced["agent"]
             # The program outlives the last deadline that the old agent gave its guardian.
             beyond_ns = hosts.entries()[-1][2] + 7 * 10**9
             await eventually(lambda: hosts.entries()[-1][2] > beyond_ns)
