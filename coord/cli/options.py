@@ -2,7 +2,7 @@
 
 Global options are accepted before and after the verb (`coordctl -o json status`, `coordctl status
 -o json`). Each command therefore has its own copy of them, and all copies write to the invocation's
-single `Settings` object.
+single `CliSettings` object.
 """
 
 import functools
@@ -53,7 +53,7 @@ def parse_timeout(text: str) -> int:
 
 
 @dataclass
-class Settings:
+class CliSettings:
     """Values of the global options, from the command line and the environment."""
 
     endpoints: tuple[str, ...] = ()
@@ -106,10 +106,10 @@ class ChangeOptions:
 
 
 def store_option(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    """Store a global option in `Settings`. The command line overrides the environment."""
+    """Store a global option in `CliSettings`. The command line overrides the environment."""
     if param.name is None or value is None or value == ():
         return
-    settings = ctx.ensure_object(Settings)
+    settings = ctx.ensure_object(CliSettings)
     if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE:
         settings.explicit.add(param.name)
     elif param.name in settings.explicit:
@@ -287,7 +287,7 @@ class RootCommand(CommandGroup):
             self.add_command(command)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        ctx.ensure_object(Settings).args = tuple(args)
+        ctx.ensure_object(CliSettings).args = tuple(args)
         # https://no-color.org: any non-empty value disables colour.
         if os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb":
             ctx.color = False

@@ -9,9 +9,22 @@ A broken connection or a cluster without a leader does not demote the member, be
 another member to take over. Only lease expiry does, so a member survives any shorter outage.
 
 Read `session.py` first. It holds the lease rules and does no I/O, so the simulator runs the same
-code. `runner.py` connects it to the nodes, through `transport`, and to the application's code,
-through `callbacks`. `aio.py` and `sync.py` are the public classes. A service that writes to
-external storage should also check terms there: see `coord.fencing`.
+code. The other modules, by job:
+
+- The public classes: `aio` has the member, `discovery` the read-only client and `sync` the blocking
+  form of both. `shared_connection` serves many members at once, and `records` has the values that
+  all of them return.
+- More rules without I/O: `cadence` (when a heartbeat is due), `backoff` (after a failed promotion),
+  `handoff` (a session that passes to the next agent) and `ownership` (the answer for any thread).
+- Running a session: `runner` connects the rules to the nodes and to the application. `joining`
+  opens sessions, with the request in `registration`, and waits for a `predecessor` that still holds
+  the id. `releases` gives slots back, and `work` is `run_while_primary`.
+- On the member's host: `witness` registers the process with the agent, and `drill` crashes or
+  freezes it on request.
+- The packages: `transport` reaches the nodes, `callbacks` runs the application's code, `failsafe`
+  keeps a primary while no node answers, and `runtime` deals with event loops, threads and forks.
+
+A service that writes to external storage should also check terms there: see `coord.fencing`.
 """
 
 import os

@@ -154,7 +154,7 @@ class Member(MemberAliases):
         self._tracker = tracker
         self._end_stuck_callbacks = end_stuck_callbacks
         self._failsafe = Addresses(failsafe_address, failsafe_listen)
-        self._driver: SessionRunner | None = None
+        self._runner: SessionRunner | None = None
         self._start_lock = asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._left_block = False
@@ -192,61 +192,61 @@ class Member(MemberAliases):
 
     def term(self, slot: int = 0) -> int | None:
         """The slot's term (its fencing token), or None if this member is not its primary."""
-        return None if self._driver is None else self._driver.ownership.term(slot)
+        return None if self._runner is None else self._runner.ownership.term(slot)
 
     def terms(self) -> dict[int, int]:
         """Slot -> term, for every slot that this member owns right now."""
-        return {} if self._driver is None else self._driver.ownership.terms()
+        return {} if self._runner is None else self._runner.ownership.terms()
 
     def lease_left_ms(self) -> int:
         """How long this member keeps its slots if no further heartbeat is acknowledged. Stays
         positive while the work on a slot that is being released stops."""
-        return 0 if self._driver is None else self._driver.ownership.left_ms()
+        return 0 if self._runner is None else self._runner.ownership.left_ms()
 
     def in_failsafe(self) -> bool:
         """Whether this member is primary only because the other members promise not to take over,
         while no heartbeat is acknowledged."""
-        return self._driver is not None and self._driver.in_failsafe()
+        return self._runner is not None and self._runner.in_failsafe()
 
     @property
     def lease_ms(self) -> int:
         """The lease duration of the current session."""
-        return 0 if self._driver is None else self._driver.ownership.lease_ms
+        return 0 if self._runner is None else self._runner.ownership.lease_ms
 
     def set_update_callback(self, call: Callable[[], object]) -> None:
         """Runs `call` after each message from the coordinator, which may have extended the lease or
         named another primary, and when promises extend the lease in failsafe mode."""
         check_callback("the update callback", call)
-        self._require_driver().on_update = call
+        self._require_runner().on_update = call
 
     def set_drill_handler(self, perform: Callable[[str, int, str], object]) -> None:
         """Makes drills call `perform(kind, duration_ms, drill_id)` instead of killing or freezing
         this process."""
         check_callback("the drill handler", perform, "kind", "duration_ms", "drill_id")
-        self._require_driver().perform_drill = perform
+        self._require_runner().perform_drill = perform
 
     def simulate_partition(self, for_ms: int) -> None:
         """For drills: drops all messages to and from the coordinator for `for_ms`."""
-        self._require_driver().simulate_partition(for_ms)
+        self._require_runner().simulate_partition(for_ms)
 
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner as last reported to this member; may be stale. Not reported in groups of
         more than 16 slots."""
-        return None if self._driver is None else self._driver.owners.get(slot)
+        return None if self._runner is None else self._runner.owners.get(slot)
 
     async def until_primary(self, slot: int = 0) -> Grant:
         """Waits until this member owns the slot. Does not wait for `on_promote` to finish. Raises
         Unavailable if `close` is called meanwhile."""
-        driver = self._require_driver()
+        runner = self._require_runner()
 
         def closed() -> bool:
             # After an `async with` block, programs cancel their waiting tasks and expect no error.
-            return driver.leaving and not self._left_block
+            return runner.leaving and not self._left_block
 
-        await driver.changes.until(lambda: driver.ownership.term(slot) is not None or closed())
+        await runner.changes.until(lambda: runner.ownership.term(slot) is not None or closed())
         if closed():
             raise closed_error(f"{self.group}/{self.member}")
-        return Grant(self.group, slot, driver.ownership.term(slot) or 0)
+        return Grant(self.group, slot, runner.ownership.term(slot) or 0)
 
     async def run_while_primary(
         self, work: Work, slot: int = 0, *, stop_margin_ms: int | None = None
@@ -263,14 +263,14 @@ class Member(MemberAliases):
         If the work raises, the member logs that and steps down, as for `on_promote`. If it returns,
         the member stays primary. In both cases it starts again at the next promotion.
         """
-        await WorkRunner(self._require_driver(), work, slot, stop_margin_ms).run()
+        await WorkRunner(self._require_runner(), work, slot, stop_margin_ms).run()
 
     async def step_down(self, slot: int = 0) -> None:
         """Gives up a slot in favour of another eligible member. Returns once the work has stopped
         and the release is queued; in a callback or the work, it does not wait. Does nothing unless
         this member is primary."""
         if self.is_primary(slot):
-            await self._require_driver().step_down(slot)
+            await self._require_runner().step_down(slot)
 
     def report(
         self,
@@ -296,15 +296,15 @@ class Member(MemberAliases):
             progress=progress,
             replication=encode_replication(replication),
         )
-        if self._driver is not None:
-            self._driver.report = self._report
+        if self._runner is not None:
+            self._runner.report = self._report
             if before != (self._report.health, self._report.replication.state):
                 self.send_heartbeat()
 
     def send_heartbeat(self) -> None:
         """Sends a heartbeat now. Later ones follow it at the usual interval."""
-        if self._driver is not None:
-            self._driver.expedite_heartbeat()
+        if self._runner is not None:
+            self._runner.expedite_heartbeat()
 
     async def register_child(self, pid: int) -> None:
         """Await this BEFORE a child process works under this member's terms, so that the witness
@@ -327,7 +327,7 @@ class Member(MemberAliases):
         async with self._start_lock:
             if self._closing is not None and not self._closing.done():
                 await asyncio.wait({self._closing})
-            if self._driver is None or self._driver.closed:
+            if self._runner is None or self._runner.closed:
                 self._closing, self._left_block = None, False
                 try:
                     await self._join()
@@ -339,12 +339,12 @@ class Member(MemberAliases):
         """Stops the work and leaves the group, so that a standby need not wait for the lease to
         end. May be called repeatedly, and before `start`. It continues if the caller is cancelled.
         In a callback or the work, it does not wait."""
-        driver = self._driver
-        if driver is not None and driver.ownership.inherited:
+        runner = self._runner
+        if runner is not None and runner.ownership.inherited:
             return  # The session belongs to the parent process.
         if self._closing is None or self._closing.cancelled():
             self._closing = asyncio.create_task(self._leave())
-        if driver is not None and driver.callbacks.caller is not None:
+        if runner is not None and runner.callbacks.caller is not None:
             # Leaving waits for the caller. One step begins it, and one delivers the cancellation.
             await asyncio.sleep(0)
             await asyncio.sleep(0)
@@ -365,6 +365,7 @@ class Member(MemberAliases):
         await self.close()
 
     async def _join(self) -> None:
+        # A description of the process, unrelated to a node's or a failsafe incarnation.
         self._open_request.incarnation = self._describe_process()
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
@@ -375,7 +376,7 @@ class Member(MemberAliases):
         await self._registration.load()
         if self._closing is not None:
             raise closed_error(f"{self.group}/{self.member}")
-        self._driver = SessionRunner(
+        self._runner = SessionRunner(
             self._open_request,
             self._registration,
             self.pool_factory(),
@@ -386,34 +387,34 @@ class Member(MemberAliases):
             end_stuck_callbacks=self._end_stuck_callbacks,
             failsafe=self._failsafe,
         )
-        self._driver.report = self._report
+        self._runner.report = self._report
         try:
-            await self._driver.open(self._open_timeout_ms)
+            await self._runner.open(self._open_timeout_ms)
             await self._registration.wait_saved()
         except BaseException:
-            if self._driver.leaving or self.terms():
+            if self._runner.leaving or self.terms():
                 await self.close()  # Work may have started already.
             else:
-                await self._driver.close()
+                await self._runner.close()
             raise
 
     async def _leave(self) -> None:
-        driver = self._driver
-        if driver is None or driver.closed:
+        runner = self._runner
+        if runner is None or runner.closed:
             return
         try:
-            await driver.leave()
+            await runner.leave()
         finally:
-            await driver.close()
+            await runner.close()
             fork.note_closed(self)
         await self._registration.wait_saved()
 
     def _describe_process(self) -> str:
         return f"{socket.gethostname()} pid {os.getpid()}"
 
-    def _require_driver(self) -> SessionRunner:
-        if self._driver is None:
+    def _require_runner(self) -> SessionRunner:
+        if self._runner is None:
             raise Unavailable("the member has not joined yet: use `async with`, or await start()")
-        if self._driver.ownership.inherited:
+        if self._runner.ownership.inherited:
             raise Unavailable("this member belongs to the parent process, which forked this one")
-        return self._driver
+        return self._runner

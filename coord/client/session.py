@@ -1,6 +1,6 @@
 """The member's lease state machine: when it may act as primary, and when it must stop.
 
-`LeaseTracker` does no I/O. Its driver passes in each event with the time (`now`, in ms on the
+`LeaseTracker` does no I/O. Its runner passes in each event with the time (`now`, in ms on the
 member's monotonic clock, `ports.Clock.member_ms`) and executes the returned actions in order. One
 tracker serves one member across all of its sessions.
 
@@ -35,10 +35,10 @@ from typing import TypeAlias
 from coord.client.cadence import heartbeat_wait_ms
 from coord.client.failsafe.tracker import (
     FailsafeAction,
+    FailsafeListener,
     FailsafeTracker,
     FailsafeView,
     LeaseFacts,
-    Listener,
     Peer,
 )
 from coord.client.transport.hedging import Lease
@@ -461,7 +461,7 @@ class LeaseTracker:
         self._heartbeat_at = min(self._heartbeat_at, max(now, self._last_heartbeat_at + URGENT_MS))
         return self.tick(now)
 
-    def listening(self, now: MemberMs, listener: Listener) -> list[Action]:
+    def listening(self, now: MemberMs, listener: FailsafeListener) -> list[Action]:
         """The member's failsafe port is open."""
         self.failsafe.listening(listener)
         return self.tick(now)

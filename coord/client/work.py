@@ -25,16 +25,16 @@ LATE_MS = 20
 class WorkRunner:
     """Starts the work and cancels it near the lease's end. `Callbacks` cancels it on demotion."""
 
-    def __init__(self, driver: SessionRunner, work: Work, slot: int, margin_ms: int | None) -> None:
+    def __init__(self, runner: SessionRunner, work: Work, slot: int, margin_ms: int | None) -> None:
         check_callback("work", work, "grant")
         if slot < 0:
             raise InvalidArgument(f"slot must be 0 or more, not {slot}")
-        if margin_ms is not None and not 0 <= margin_ms <= driver.ownership.lease_ms // 2:
+        if margin_ms is not None and not 0 <= margin_ms <= runner.ownership.lease_ms // 2:
             raise InvalidArgument(
                 f"stop_margin_ms must be between 0 and half of the group's lease of "
-                f"{driver.ownership.lease_ms} ms, not {margin_ms}: lower it, or raise the lease"
+                f"{runner.ownership.lease_ms} ms, not {margin_ms}: lower it, or raise the lease"
             )
-        self._driver = driver
+        self._runner = runner
         self._work = work
         self._slot = slot
         self._margin_ms = margin_ms
@@ -42,7 +42,7 @@ class WorkRunner:
         self._not_async = False
 
     async def run(self) -> None:
-        margins = self._driver.ownership.stop_margins
+        margins = self._runner.ownership.stop_margins
         margins.append(self._stop_margin_ms)
         try:
             await self._run()
@@ -50,17 +50,17 @@ class WorkRunner:
             margins.remove(self._stop_margin_ms)
 
     async def _run(self) -> None:
-        driver, caller = self._driver, current_call.get()
+        runner, caller = self._runner, current_call.get()
         outer = caller.spawned if caller else None
         while True:
-            await driver.changes.until(
-                lambda: driver.leaving or self._startable_grant() is not None
+            await runner.changes.until(
+                lambda: runner.leaving or self._startable_grant() is not None
             )
-            if driver.leaving:
+            if runner.leaving:
                 return
             if (grant := self._startable_grant()) is not None:
                 spawned = Spawned(self._work, is_work=True, outer=outer)
-                call = driver.callbacks.start_work(grant, self._call_work, spawned)
+                call = runner.callbacks.start_work(grant, self._call_work, spawned)
                 await self._supervise(call, grant, spawned)
             if self._not_async:
                 raise InvalidArgument(
@@ -69,21 +69,21 @@ class WorkRunner:
                 )
 
     def _startable_grant(self) -> Grant | None:
-        grant = self._driver.callbacks.ready_grant(self._slot)
+        grant = self._runner.callbacks.ready_grant(self._slot)
         if grant is None or grant.term == self._finished_term or self._safe_ms() <= 0:
             return None
         return grant
 
     def _safe_ms(self) -> int:
         """The time until the work has to be cancelled, unless the lease is renewed."""
-        return self._driver.ownership.left_ms() - self._stop_margin_ms()
+        return self._runner.ownership.left_ms() - self._stop_margin_ms()
 
     def _stop_margin_ms(self) -> int:
-        lease_ms = self._driver.ownership.lease_ms
+        lease_ms = self._runner.ownership.lease_ms
         return lease_ms // 4 if self._margin_ms is None else min(self._margin_ms, lease_ms // 2)
 
     async def _call_work(self, grant: Grant) -> None:
-        if self._driver.ownership.term(grant.slot) != grant.term:
+        if self._runner.ownership.term(grant.slot) != grant.term:
             return  # The slot was lost before this task's first step.
         result: object = self._work(grant)
         self._not_async = not inspect.isawaitable(result)
@@ -97,13 +97,13 @@ class WorkRunner:
                 await self._wait_for_call(call, safe_ms)
             if not call.done and not call.cancel_requested:
                 log.warning("%s is cancelled, because the lease is about to end", call.name)
-            timeout_ms = self._driver.ownership.left_ms() + self._driver.release_timeout_ms
+            timeout_ms = self._runner.ownership.left_ms() + self._runner.release_timeout_ms
             await self._stop(call, timeout_ms)
             await call.wait()
             if call.cancel_requested:
                 await self._stop_spawned(grant, spawned, timeout_ms)
         except asyncio.CancelledError:
-            await self._stop(call, self._driver.release_timeout_ms)
+            await self._stop(call, self._runner.release_timeout_ms)
             if call.done and self._is_held(grant):
                 spawned.stop()
             raise
@@ -115,7 +115,7 @@ class WorkRunner:
     async def _stop(self, call: Call, timeout_ms: int) -> None:
         """Cancels the work and waits for it, at most for the timeout."""
         call.cancel()
-        ownership = self._driver.ownership
+        ownership = self._runner.ownership
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
                 while not call.done and (left_ms := ownership.left_ms()) > 0:
@@ -127,7 +127,7 @@ class WorkRunner:
                     call.cancel(again=True)
                     await call.wait()
         if not call.done:  # The demotion ends it, or else the process.
-            self._driver.fail_slot(self._slot, "the work did not stop")
+            self._runner.fail_slot(self._slot, "the work did not stop")
 
     async def _stop_spawned(self, grant: Grant, spawned: Spawned, timeout_ms: int) -> None:
         """Keeps the work from starting again beside what it has left running. After a demotion,
@@ -139,11 +139,11 @@ class WorkRunner:
                     await asyncio.sleep(POLL_MS / 1000)
                 return
         if self._is_held(grant):
-            self._driver.fail_slot(self._slot, "the work did not stop")
+            self._runner.fail_slot(self._slot, "the work did not stop")
 
     async def _wait_for_call(self, call: Call, timeout_ms: int) -> None:
         """Like `Call.wait`, with the timeout on the member's clock."""
-        clock = self._driver.clock
+        clock = self._runner.clock
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as timeout:
                 at = clock.member_ms() + timeout_ms
@@ -154,4 +154,4 @@ class WorkRunner:
                     timer.cancel()
 
     def _is_held(self, grant: Grant) -> bool:
-        return self._driver.callbacks.ready_grant(self._slot) == grant
+        return self._runner.callbacks.ready_grant(self._slot) == grant

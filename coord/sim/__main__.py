@@ -13,10 +13,10 @@ from pathlib import Path
 from coord.errors import ConfigError
 from coord.sim.campaign import Campaign, Summary, run_all, shrink
 from coord.sim.mutants import catalog as mutants
-from coord.sim.runner import Result, failsafe_options
+from coord.sim.runner import RunResult, failsafe_options
 from coord.system import SystemClock, process_cpu_s
 
-PROGRESS_S = 5
+LOG_EVERY_S = 5
 COMMAND = "scripts/simulate"
 clock = SystemClock()
 
@@ -110,7 +110,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             summary.add(result)
             if result.failed:
                 _print_failure(args, campaign, result)
-            if clock.engine_s() - logged_s > PROGRESS_S:
+            if clock.engine_s() - logged_s > LOG_EVERY_S:
                 logged_s = clock.engine_s()
                 print(_format_summary(summary), file=sys.stderr, flush=True)
             if args.total_faults and summary.faults >= args.total_faults:
@@ -159,7 +159,7 @@ def _run_mutants(args: argparse.Namespace) -> int:
     return 1 if survivors else 0
 
 
-def _results(args: argparse.Namespace, campaign: Campaign) -> Iterator[Result]:
+def _results(args: argparse.Namespace, campaign: Campaign) -> Iterator[RunResult]:
     if args.trace or args.until or args.faults is not None:
         trace = print if args.trace else None
         for number in range(args.first, args.first + (args.seeds or 1)):
@@ -197,7 +197,7 @@ def _format_summary(summary: Summary) -> str:
     )
 
 
-def _print_failure(args: argparse.Namespace, campaign: Campaign, result: Result) -> None:
+def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResult) -> None:
     command = f"{COMMAND} --from {result.seed} --seeds 1"
     if args.config:
         command += f" --config {args.config}"

@@ -1,6 +1,8 @@
 """Former names that the simulator still accepts as input."""
 
 MUTANT_ALIASES = {
+    "driver-does-not-wait": "runner-does-not-wait",
+    "driver-log-blocks": "runner-log-blocks",
     "released-taken-up-again": "released-term-resumed",
     "old-roles-believed": "stale-roles-accepted",
     "asking-is-enough": "release-not-awaited",

@@ -12,7 +12,7 @@ from coord.config import load
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, maybe_trouble_minority, options_from_config
-from coord.sim.runner import Result, Simulation, failsafe_options, minority_options
+from coord.sim.runner import RunResult, Simulation, failsafe_options, minority_options
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300
@@ -48,7 +48,7 @@ class Campaign:
         only: Collection[int] | None = None,
         until_s: float | None = None,
         trace: Callable[[str], None] | None = None,
-    ) -> Result:
+    ) -> RunResult:
         # Most objects live as long as the run, so frequent garbage collection is wasted time.
         gc.set_threshold(200_000, 20, 100)
         started_s = process_cpu_s()
@@ -58,7 +58,7 @@ class Campaign:
             result.cpu_s = process_cpu_s() - started_s
             return result
         except Exception:
-            return Result(
+            return RunResult(
                 seed=seed, violations=[f"internal error in the simulator: {format_exc()}"]
             )
 
@@ -78,9 +78,9 @@ class Summary:
     dense_faults: int = 0
     dense_cpu_s: float = 0
     """Excludes runs with `sparse_faults`, which exist to cover time rather than faults."""
-    failed: list[Result] = field(default_factory=list)
+    failed: list[RunResult] = field(default_factory=list)
 
-    def add(self, result: Result) -> None:
+    def add(self, result: RunResult) -> None:
         self.runs += 1
         self.faults += result.faults
         self.virtual_s += result.virtual_s
@@ -123,7 +123,7 @@ class Summary:
         return 1 if self.violations else 2 if self.failed else 0
 
 
-def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
+def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[RunResult]:
     """Yields results as they complete. With `jobs` > 1, runs use that many worker processes."""
     if jobs <= 1:
         yield from map(campaign.run, seeds)
@@ -148,7 +148,7 @@ def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[Res
             free.release()
 
 
-def shrink(campaign: Campaign, result: Result, log: Callable[[str], None]) -> list[int]:
+def shrink(campaign: Campaign, result: RunResult, log: Callable[[str], None]) -> list[int]:
     """Returns the numbers of a small set of faults that still cause the same kind of failure.
 
     Delta debugging: drops chunks of the list, largest first, as long as the run still fails.

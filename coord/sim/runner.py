@@ -53,7 +53,7 @@ TROUBLE_EVERY_LEASES = 0.5
 
 
 @dataclass(slots=True)
-class Result:
+class RunResult:
     seed: str
     faults: int = 0
     virtual_s: float = 0
@@ -253,7 +253,7 @@ class Simulation:
         for member in self.members:
             self.world.after(self.rng.between(0, 2) * SECOND, member.start)
 
-    def run(self, until_s: float | None = None) -> Result:
+    def run(self, until_s: float | None = None) -> RunResult:
         """Runs to the end, or only until `until_s` and without the recovery phase."""
         self.trace(f"seed {self.seed}: {self.options}")
         self.start()
@@ -264,7 +264,7 @@ class Simulation:
         violations = self.checker.violations
         end_s = min(until_s or 1e9, self.options.duration_s)
         self.world.run_until(int(end_s * SECOND), violations)
-        result = Result(seed=self.seed, sparse_faults=self.options.sparse_faults)
+        result = RunResult(seed=self.seed, sparse_faults=self.options.sparse_faults)
         if not violations and until_s is None:
             result.liveness_failures = self._recover(violations)
             if self._workload and not (

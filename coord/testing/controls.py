@@ -28,7 +28,7 @@ class Controls:
         member._witness = ""
 
     async def promote(self, slot: int, term: int | None, wait: bool) -> Grant:
-        driver, coordinator = await self._joined(), self._coordinator
+        runner, coordinator = await self._joined(), self._coordinator
         if slot < 0:
             raise InvalidArgument(f"slot must be 0 or more, not {slot}")
         current, last = self._member.term(slot), coordinator.last_terms.get(slot, 0)
@@ -45,7 +45,7 @@ class Controls:
             if coordinator.owned.get(slot) != term:
                 return True  # The member has given the slot up again.
             if wait:
-                return driver.callbacks.ready_grant(slot) == grant
+                return runner.callbacks.ready_grant(slot) == grant
             return self._member.term(slot) == term
 
         await self._until(done, "on_promote has not returned; if it never does, pass wait=False")
@@ -79,19 +79,19 @@ class Controls:
 
     async def _joined(self) -> SessionRunner:
         """Waits for a session. A member that has lost one rejoins when its work has stopped."""
-        driver = self._member._require_driver()
-        if driver.leaving:
+        runner = self._member._require_runner()
+        if runner.leaving:
             raise closed_error(f"{self._member.group}/{self._member.member}")
         await self._until(
             lambda: bool(self._coordinator.session), "the work or on_demote has not ended"
         )
-        return driver
+        return runner
 
     async def _until(self, condition: Callable[[], bool], problem: str) -> None:
-        driver = self._member._require_driver()
+        runner = self._member._require_runner()
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                while not (condition() or driver.closed):  # noqa: ASYNC110
+                while not (condition() or runner.closed):  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise TimeoutError(f"after {TIMEOUT_S:g} s, {problem}") from None

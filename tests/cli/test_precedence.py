@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.options import Settings
+from coord.cli.options import CliSettings
 from coord.cli.rpc.endpoints import resolve_credentials, resolve_endpoints
 
 NODE = "127.0.0.1:7101"
@@ -36,7 +36,7 @@ def files(clean_environment):
 
 
 def resolve(**options):
-    settings = Settings(**options)
+    settings = CliSettings(**options)
     endpoints, config = resolve_endpoints(settings)
     tls, token = resolve_credentials(settings, config)
     files = {key: Path(getattr(tls, key)).name for key in ("ca", "cert", "key")} if tls else {}

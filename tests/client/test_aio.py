@@ -328,8 +328,8 @@ async def test_a_session_that_was_ended_is_replaced() -> None:
 
 async def crash(member: coord.Member) -> None:
     """Stops the member without closing its session."""
-    assert member._driver is not None
-    await member._driver.close()
+    assert member._runner is not None
+    await member._runner.close()
 
 
 async def test_with_its_state_file_a_restarted_member_waits_for_its_own_lease(

@@ -317,7 +317,7 @@ async def test_close_waits_for_the_release_timeout_that_the_group_has_now(job, m
     async with working(lambda _: to_thread(job)) as (cluster, member):
         cluster.release_timeout_ms = 1000 * TIMEOUT_S
         cluster.grant()
-        await until(lambda: job.file.exists() and member._driver.release_timeout_ms > 1)
+        await until(lambda: job.file.exists() and member._runner.release_timeout_ms > 1)
         closing = asyncio.create_task(member.close())
         beats = cluster.count("beats")
         await until(lambda: cluster.count("beats") > beats + 3)
@@ -336,11 +336,11 @@ def test_a_node_reports_the_release_timeout_and_its_changes():
         coord.sync.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         member.until_primary()
-        driver = member._member._driver
-        assert driver.release_timeout_ms == 45_000
+        runner = member._member._runner
+        assert runner.release_timeout_ms == 45_000
         coordctl = [sys.prefix + "/bin/coordctl", "--endpoints", ",".join(cluster.endpoints)]
         subprocess.run([*coordctl, "group", "set", "payments", "--release-timeout=2s"], check=True)
-        wait_for(lambda: driver.release_timeout_ms == 2_000)
+        wait_for(lambda: runner.release_timeout_ms == 2_000)
 
 
 async def test_run_blocking_sets_stop_and_delays_the_cancellation():

@@ -12,8 +12,8 @@ import pytest
 
 import coord
 from coord.api.v1 import failsafe_pb2, member_pb2
-from coord.client.failsafe.addresses import Addresses, Choice
-from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.addresses import AddressChoice, Addresses
+from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.registration import Registration
 from coord.client.session import LeaseTracker
@@ -27,17 +27,17 @@ NODES = ["127.0.0.1:7101"]
 BAD = ["10.0.0.1:0", "10.0.0.1:65536", "host:", ":7301", "http://host", "a b", "a." * 100, 7301]
 FORK = """
 import os, sys
-from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.system import SystemRandomSource
 
-held = Incarnation(sys.argv[1], "payments", "a", SystemRandomSource())
+held = FailsafeIncarnation(sys.argv[1], "payments", "a", SystemRandomSource())
 if os.fork() == 0:
     print(held.name, flush=True)
     sys.stdin.read()
 """
 
 
-def new_driver(member, addresses, tracker, pool, registration=None):
+def new_runner(member, addresses, tracker, pool, registration=None):
     registration = registration or Registration(member_pb2.Open(), None, None, pool.cluster)
     return FailsafeRunner(
         "payments", member, addresses, tracker, registration, pool, lambda _: None
@@ -60,10 +60,10 @@ def test_a_wildcard_cannot_be_advertised(value):
 @pytest.mark.parametrize(
     ("advertised", "listen", "choice"),
     [
-        ("", "", Choice("127.0.0.1", 0, "127.0.0.1", 0)),
-        ("127.0.0.2:7301", "", Choice("127.0.0.2", 7301, "127.0.0.2", 7301)),
-        ("", "127.0.0.2:7301", Choice("127.0.0.2", 0, "127.0.0.2", 7301)),
-        ("nat.test:1", "127.0.0.2:7301", Choice("nat.test", 1, "127.0.0.2", 7301)),
+        ("", "", AddressChoice("127.0.0.1", 0, "127.0.0.1", 0)),
+        ("127.0.0.2:7301", "", AddressChoice("127.0.0.2", 7301, "127.0.0.2", 7301)),
+        ("", "127.0.0.2:7301", AddressChoice("127.0.0.2", 0, "127.0.0.2", 7301)),
+        ("nat.test:1", "127.0.0.2:7301", AddressChoice("nat.test", 1, "127.0.0.2", 7301)),
     ],
 )
 async def test_each_address_defaults_to_the_other(advertised, listen, choice):
@@ -71,7 +71,7 @@ async def test_each_address_defaults_to_the_other(advertised, listen, choice):
 
 
 def incarnation(cluster, member="a"):
-    return Incarnation(str(cluster), "payments", member, SystemRandomSource())
+    return FailsafeIncarnation(str(cluster), "payments", member, SystemRandomSource())
 
 
 def test_only_one_process_at_a_time_has_an_incarnation(tmp_path):
@@ -103,13 +103,13 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
 
     def start():
         addresses = Addresses(f"127.0.0.1:{address[1]}")
-        driver = new_driver(member, addresses, tracker, pool)
-        set_view(driver, VIEW)
-        return driver
+        runner = new_runner(member, addresses, tracker, pool)
+        set_view(runner, VIEW)
+        return runner
 
-    def set_view(driver, view):
+    def set_view(runner, view):
         tracker.failsafe.update(b"session", view, is_owner=False)
-        driver.follow_roles()
+        runner.follow_roles()
 
     free = incarnation(VIEW.cluster_id, member)
     free.release()
@@ -117,12 +117,12 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
     await asyncio.sleep(delay_s)
     await interrupted.close()
     socket.create_server(address).close()
-    driver = start()
+    runner = start()
     for view in (None, VIEW) * 2:
-        set_view(driver, view)
+        set_view(runner, view)
         if view:
             assert (await eventually(lambda: tracker.failsafe.listener)).incarnation == free.name
-    await driver.close()
+    await runner.close()
     await pool.close()
 
 
@@ -130,7 +130,7 @@ async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_resta
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
     pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
     addresses = Addresses("127.0.0.1")
-    driver = new_driver(member, addresses, tracker, pool)
+    runner = new_runner(member, addresses, tracker, pool)
     try:
         for cluster_id in ("lost", "restored"):
             free = incarnation(cluster_id, member)
@@ -138,10 +138,10 @@ async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_resta
             tracker.failsafe.update(
                 b"session", replace(VIEW, cluster_id=cluster_id), is_owner=False
             )
-            driver.follow_roles()
+            runner.follow_roles()
             assert (await eventually(lambda: tracker.failsafe.listener)).incarnation == free.name
     finally:
-        await driver.close()
+        await runner.close()
         await pool.close()
 
 
@@ -161,16 +161,16 @@ class Standby:
     async def __aenter__(self):
         await self.registration.load()
         self.registration.opened(b"token")
-        self.driver = new_driver(
+        self.runner = new_runner(
             f"m{os.getpid()}", Addresses("127.0.0.1"), self.tracker, self.pool, self.registration
         )
         self.tracker.failsafe.update(b"session", VIEW, is_owner=False)
-        self.driver.follow_roles()
+        self.runner.follow_roles()
         await eventually(lambda: self.tracker.failsafe.listener)
         return self
 
     async def __aexit__(self, *_):
-        await self.driver.close()
+        await self.runner.close()
         await eventually(self.registration._saving.done)
         await self.pool.close()
 
@@ -178,7 +178,7 @@ class Standby:
         incarnation = self.tracker.failsafe.listener.incarnation
         request = failsafe_pb2.PromiseRequest(incarnation=incarnation, term=TERM)
         request.duration.FromMilliseconds(duration_ms)
-        return self.driver._answer(B, request)
+        return self.runner._answer(B, request)
 
 
 async def test_a_restarted_member_keeps_the_promise_of_its_earlier_process(tmp_path):

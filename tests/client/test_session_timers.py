@@ -3,7 +3,7 @@
 import pytest
 
 from coord.client import session
-from coord.client.failsafe.tracker import Listener, Peer
+from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.session import (
     FROZEN_MS,
     STOP_TIMEOUT_MS,
@@ -20,7 +20,7 @@ from coord.client.session import (
 )
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
-LISTENER = Listener("own", "own:1", b"own")
+LISTENER = FailsafeListener("own", "own:1", b"own")
 EVENTS = {
     "repeated open": open_session,
     "ack": lambda tracker, now: tracker.acked(now, S1, 99),

@@ -9,16 +9,16 @@ import pytest
 
 from coord.sim import __main__ as program
 from coord.sim.campaign import Campaign, shrink
-from coord.sim.runner import Result
+from coord.sim.runner import RunResult
 
 
 @dataclass(frozen=True, slots=True)
 class Broken(Campaign):
     """A cluster that fails whenever the faults 3 and 7 both happen."""
 
-    def run(self, seed: str, *, only: Collection[int] | None = None, **_: Any) -> Result:
+    def run(self, seed: str, *, only: Collection[int] | None = None, **_: Any) -> RunResult:
         fails = only is None or {3, 7} <= set(only)
-        return Result(
+        return RunResult(
             seed=seed, faults=20, virtual_s=1800, violations=["two primaries"] if fails else []
         )
 

@@ -7,7 +7,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import (
     WARN,
     Cell,
@@ -21,7 +21,7 @@ from coord.cli.rpc.endpoints import connect
 
 
 def schedule(
-    settings: Settings,
+    settings: CliSettings,
     operation: types_pb2.Appointment,
     change: ChangeOptions,
     delay: timedelta | None = None,
@@ -53,7 +53,7 @@ def agenda() -> None:
 @agenda.command("list")
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
-def list_agenda(settings: Settings, group: str) -> None:
+def list_agenda(settings: CliSettings, group: str) -> None:
     """List scheduled switchovers and drills, earliest first.
 
     Schedule them with `coordctl switchover --at` and `coordctl drill schedule`.
@@ -65,7 +65,7 @@ def list_agenda(settings: Settings, group: str) -> None:
     show_schedule(settings, group)
 
 
-def show_schedule(settings: Settings, group: str, act: str = "") -> None:
+def show_schedule(settings: CliSettings, group: str, act: str = "") -> None:
     request = admin_pb2.ListAppointmentsRequest(group=group)
     response = connect(settings).call(request, admin_pb2.ListAppointmentsResponse)
     if act:
@@ -120,7 +120,7 @@ def _format_details(operation: types_pb2.Appointment) -> str:
 @click.argument("id")
 @mutating
 @click.pass_obj
-def cancel(settings: Settings, id: str, change: ChangeOptions) -> None:
+def cancel(settings: CliSettings, id: str, change: ChangeOptions) -> None:
     """Cancel a scheduled operation. A run that has already started continues.
 
     \b
@@ -130,7 +130,7 @@ def cancel(settings: Settings, id: str, change: ChangeOptions) -> None:
     cancel_operation(settings, id, change)
 
 
-def cancel_operation(settings: Settings, id: str, change: ChangeOptions) -> None:
+def cancel_operation(settings: CliSettings, id: str, change: ChangeOptions) -> None:
     request = admin_pb2.CancelAppointmentRequest(id=id, **change.fields)
     settings.show(
         connect(settings).call(request, admin_pb2.CancelAppointmentResponse),

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import format_time, pluralize, table, timezone_name
 from coord.cli.output.staleness import format_stale_notice
@@ -26,7 +26,7 @@ from coord.wire.api import audit_from_proto
 )
 @click.option("--verify", is_flag=True, help="Verify the hash chain of all retained entries.")
 @click.pass_obj
-def audit(settings: Settings, limit: int, verify: bool) -> None:
+def audit(settings: CliSettings, limit: int, verify: bool) -> None:
     """Show the audit log of operator actions.
 
     Each entry contains the digest of the previous one. --verify checks the chain and prints the

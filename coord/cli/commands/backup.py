@@ -15,7 +15,7 @@ from coord.api.v1 import admin_pb2
 from coord.cli.backup_file import format_time, read_backup, write_backup
 from coord.cli.backup_sources import from_any_node, from_data_directory, from_majority
 from coord.cli.commands.end_wait import send_end_wait
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
 from coord.cli.restore_plan import build_initial_state, check_new_id
@@ -48,7 +48,9 @@ def backup() -> None:
     "it. Recent changes may be missing.",
 )
 @click.pass_obj
-def save(settings: Settings, file: Path, force: bool, stale: bool, data_dir: Path | None) -> None:
+def save(
+    settings: CliSettings, file: Path, force: bool, stale: bool, data_dir: Path | None
+) -> None:
     """Save a consistent copy of the state of a running cluster.
 
     If the cluster has lost its majority, use --stale or --data-dir.
@@ -101,7 +103,7 @@ def warn_if_stale(header: dict[str, Any]) -> None:
 @backup.command()
 @click.argument("file", type=BACKUP_FILE)
 @click.pass_obj
-def inspect(settings: Settings, file: Path) -> None:
+def inspect(settings: CliSettings, file: Path) -> None:
     """Verify a backup and summarize its contents. Works offline.
 
     \b
@@ -178,7 +180,7 @@ def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
 @click.option("--yes", is_flag=True, help="Confirm that the old cluster is permanently stopped.")
 @click.pass_obj
 def restore(
-    settings: Settings,
+    settings: CliSettings,
     file: Path,
     names: tuple[str, ...],
     epoch: int | None,
@@ -284,7 +286,7 @@ def restore(
 @click.option("--reason", default="", help="Recorded in the audit log.")
 @mutating
 @click.pass_obj
-def end_wait(settings: Settings, yes: bool, reason: str, change: ChangeOptions) -> None:
+def end_wait(settings: CliSettings, yes: bool, reason: str, change: ChangeOptions) -> None:
     """Stop waiting for the old cluster's primaries after a restore. Unsafe unless all are dead.
 
     It ends the wait for their leases, and for the failsafe limits of all groups.

@@ -5,7 +5,7 @@ from typing import Literal
 
 import click
 
-from coord.cli.options import CommandGroup, Settings
+from coord.cli.options import CliSettings, CommandGroup
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import load
 from coord.errors import ConfigError
@@ -40,7 +40,7 @@ def certs() -> None:
     "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
 )
 @click.pass_obj
-def init(settings: Settings, directory: Path, name: str, days: int) -> None:
+def init(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     """Create a certificate authority: ca.crt (public) and ca.key (secret).
 
     ca.key can issue node certificates, which grant full access: do not store it on the nodes.
@@ -75,7 +75,7 @@ def init(settings: Settings, directory: Path, name: str, days: int) -> None:
 )
 @click.pass_obj
 def issue(
-    settings: Settings,
+    settings: CliSettings,
     name: str,
     directory: Path,
     hosts: tuple[str, ...],
@@ -114,7 +114,7 @@ def issue(
 )
 @click.pass_obj
 def renew(
-    settings: Settings, name: str | None, directory: Path, renew_all: bool, days: int
+    settings: CliSettings, name: str | None, directory: Path, renew_all: bool, days: int
 ) -> None:
     """Reissue NAME.crt and NAME.key with the same identity and hosts.
 
@@ -148,7 +148,7 @@ def renew(
     "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
 )
 @click.pass_obj
-def rotate(settings: Settings, directory: Path, name: str, days: int) -> None:
+def rotate(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     """Start replacing the CA: create a new one and add it to ca.crt.
 
     The new CA signs from now on. The old one stays trusted until `coordctl certs retire`.
@@ -170,7 +170,7 @@ def rotate(settings: Settings, directory: Path, name: str, days: int) -> None:
 @certs.command()
 @directory_option
 @click.pass_obj
-def retire(settings: Settings, directory: Path) -> None:
+def retire(settings: CliSettings, directory: Path) -> None:
     """Finish replacing the CA: remove the old one from ca.crt.
 
     It refuses while the directory has a certificate of the old CA.

@@ -6,7 +6,7 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
 from coord.errors import CoordError
 
@@ -42,7 +42,7 @@ def _make_completer(
         from coord.cli.rpc.endpoints import create_client
 
         try:
-            cluster = create_client(ctx.ensure_object(Settings), timeout_ms=TIMEOUT_MS)
+            cluster = create_client(ctx.ensure_object(CliSettings), timeout_ms=TIMEOUT_MS)
             try:
                 response = cluster.call(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
             finally:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from coord.cli.commands.config_sync import apply, diff
-from coord.cli.options import CommandGroup, Settings
+from coord.cli.options import CliSettings, CommandGroup
 from coord.cli.output.errors import WRONG_USAGE
 from coord.cli.output.render import GOOD, WARN, colorize, format_ms, pluralize, records, table, wrap
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
@@ -24,7 +24,7 @@ def config() -> None:
 @config.command()
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 @click.pass_obj
-def check(settings: Settings, file: Path | None) -> None:
+def check(settings: CliSettings, file: Path | None) -> None:
     """Validate a cluster.toml and report all errors with line numbers.
 
     For a valid file, prints the timing constraints that coord's guarantees depend on, with the

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import ChangeOptions, Command, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import DIFFERS
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import GOOD, WARN, colorize, pluralize, printable, records, wrap
@@ -29,7 +29,7 @@ from coord.wire.configuration import (
 class Comparison:
     """A file, and how the cluster differs from it."""
 
-    def __init__(self, settings: Settings, path: Path | None) -> None:
+    def __init__(self, settings: CliSettings, path: Path | None) -> None:
         self.path = path or settings.config or DEFAULT_CONFIG
         file = read_file(self.path)
         # FILE also names the nodes, unless an option or a variable does.
@@ -106,7 +106,7 @@ def _echo(lines: Iterator[str], *, err: bool = False) -> None:
 @click.command(cls=Command)
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 @click.pass_obj
-def diff(settings: Settings, file: Path | None) -> None:
+def diff(settings: CliSettings, file: Path | None) -> None:
     """Show the settings in a cluster.toml that are not in effect in the cluster.
 
     Each difference names what puts it into effect: `config apply`, a reload, a restart, or a manual
@@ -138,7 +138,7 @@ def diff(settings: Settings, file: Path | None) -> None:
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @mutating
 @click.pass_obj
-def apply(settings: Settings, file: Path | None, yes: bool, change: ChangeOptions) -> None:
+def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOptions) -> None:
     """Put the leases, clock drift, name and groups of a cluster.toml into effect.
 
     The changes are made together or not at all, and need the admin role. Groups are created and
@@ -169,7 +169,7 @@ def apply(settings: Settings, file: Path | None, yes: bool, change: ChangeOption
 
 
 def _confirm_and_apply(
-    settings: Settings,
+    settings: CliSettings,
     comparison: Comparison,
     notes: Sequence[str],
     change: ChangeOptions,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import ChangeOptions, Command, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import GOOD, WARN, colorize, format_duration, pluralize, wrap
 from coord.cli.output.transitions import format_movement
@@ -31,7 +31,7 @@ GroupAndMember = tuple[str, str]
 @mutating
 @click.pass_obj
 def drain(
-    settings: Settings, zone: str, region: str, reason: str, no_wait: bool, change: ChangeOptions
+    settings: CliSettings, zone: str, region: str, reason: str, no_wait: bool, change: ChangeOptions
 ) -> None:
     """Move all primaries out of a zone or region and keep them out.
 
@@ -54,7 +54,7 @@ def drain(
 @click.option("--region", default="", help="Region to undrain.")
 @mutating
 @click.pass_obj
-def undrain(settings: Settings, zone: str, region: str, change: ChangeOptions) -> None:
+def undrain(settings: CliSettings, zone: str, region: str, change: ChangeOptions) -> None:
     """Allow primaries in a drained zone or region again.
 
     Primaries move back automatically only in groups with `failback = "when_healthy"`.
@@ -80,7 +80,7 @@ def describe_target(zone: str, region: str) -> str:
 
 
 def run_drain(
-    settings: Settings,
+    settings: CliSettings,
     request: admin_pb2.DrainRequest,
     target: str,
     change: ChangeOptions,
@@ -120,7 +120,7 @@ def _format_started(
 
 
 def _wait_for_moves(
-    settings: Settings,
+    settings: CliSettings,
     cluster: ClusterClient,
     request: admin_pb2.DrainRequest,
     remaining: dict[GroupAndMember, admin_pb2.Departure],

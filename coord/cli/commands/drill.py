@@ -7,7 +7,7 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import cancel_operation, schedule, show_schedule
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating, parse_duration
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -45,7 +45,7 @@ def drill() -> None:
 )
 @mutating
 @click.pass_obj
-def run(settings: Settings, group: str, kind: str, change: ChangeOptions) -> None:
+def run(settings: CliSettings, group: str, kind: str, change: ChangeOptions) -> None:
     """Run a real failover of a group and record the result.
 
     Rejected without effect if no standby is eligible. Exits with 1 if the drill fails.
@@ -60,7 +60,7 @@ def run(settings: Settings, group: str, kind: str, change: ChangeOptions) -> Non
         request,
         admin_pb2.RunDrillResponse,
         default_timeout_ms=DRILL_TIMEOUT_MS,
-        progress=f"{group}: {kind} drill",
+        waiting_text=f"{group}: {kind} drill",
     )
     settings.show(response, lambda response: format_outcome(response.drill, change))
     if not change.dry_run and not response.drill.passed:
@@ -117,7 +117,7 @@ def format_outcome(result: admin_pb2.Drill, change: ChangeOptions) -> Iterator[s
 @mutating
 @click.pass_obj
 def schedule_drill(
-    settings: Settings,
+    settings: CliSettings,
     group: str,
     every: int | None,
     within: tuple[str, ...],
@@ -163,7 +163,7 @@ def schedule_drill(
 @drill.command()
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
-def report(settings: Settings, group: str) -> None:
+def report(settings: CliSettings, group: str) -> None:
     """Show the recorded drills of one group or of all groups.
 
     \b

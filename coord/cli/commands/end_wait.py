@@ -3,7 +3,7 @@
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import ChangeOptions, Settings
+from coord.cli.options import ChangeOptions, CliSettings
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, colorize, wrap
 from coord.cli.rpc.endpoints import connect
@@ -17,7 +17,7 @@ def confirm_stopped(who: str) -> None:
 
 
 def send_end_wait(
-    settings: Settings,
+    settings: CliSettings,
     request: admin_pb2.EndWaitRequest,
     change: ChangeOptions,
     who: str,

@@ -6,7 +6,7 @@ import click
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.render import WARN, colorize, wrap
 from coord.cli.output.transitions import format_candidates
 from coord.cli.rpc.endpoints import connect
@@ -29,7 +29,7 @@ from coord.cli.rpc.endpoints import connect
     help="Explain why this member is or is not primary.",
 )
 @click.pass_obj
-def explain(settings: Settings, group: str, what_if: str, member: str) -> None:
+def explain(settings: CliSettings, group: str, what_if: str, member: str) -> None:
     """Explain the choice of primary, and predict its successor and the failover time.
 
     Without --if, predicts what would happen if the primary crashed now.

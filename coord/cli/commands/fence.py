@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import click
 
-from coord.cli.options import CommandGroup, Settings
+from coord.cli.options import CliSettings, CommandGroup
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import BAD, GOOD, colorize
 from coord.errors import CoordError, InvalidArgument, StaleTerm, Unavailable
@@ -36,7 +36,7 @@ def fence() -> None:
 @fence.command()
 @click.argument("target")
 @click.pass_obj
-def test(settings: Settings, target: str) -> None:
+def test(settings: CliSettings, target: str) -> None:
     """Check that TARGET rejects a write from a stale primary.
 
     Writes with a new term, then with an older one. Uses a temporary resource name, so real terms
@@ -149,7 +149,9 @@ def _open_postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         import psycopg
     except ImportError:
-        raise Unavailable("PostgreSQL needs its driver: pip install 'psycopg[binary]'") from None
+        raise Unavailable(
+            "PostgreSQL needs its client library: pip install 'psycopg[binary]'"
+        ) from None
     try:
         connection = psycopg.connect(url, autocommit=True, connect_timeout=TIMEOUT_S)
     except psycopg.Error as error:
@@ -185,7 +187,7 @@ def _open_redis(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         import redis
     except ImportError:
-        raise Unavailable("Redis needs its driver: pip install redis") from None
+        raise Unavailable("Redis needs its client library: pip install redis") from None
     with _translate_errors(ValueError):
         client = redis.Redis.from_url(
             url, socket_connect_timeout=TIMEOUT_S, socket_timeout=TIMEOUT_S

@@ -18,7 +18,7 @@ from coord.cli.commands.completion import GROUP
 from coord.cli.commands.end_wait import confirm_stopped, send_end_wait
 from coord.cli.commands.member import format_members
 from coord.cli.commands.status import format_groups
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating, parse_duration
 from coord.cli.output.changes import format_owners
 from coord.cli.output.failsafe import format_failsafe_details
 from coord.cli.output.render import (
@@ -132,7 +132,7 @@ def group() -> None:
 
 @group.command("list")
 @click.pass_obj
-def list_groups(settings: Settings) -> None:
+def list_groups(settings: CliSettings) -> None:
     """List all groups with their primaries and standbys.
 
     \b
@@ -147,7 +147,7 @@ def list_groups(settings: Settings) -> None:
 @group.command()
 @click.argument("group", shell_complete=GROUP)
 @click.pass_obj
-def show(settings: Settings, group: str) -> None:
+def show(settings: CliSettings, group: str) -> None:
     """Show a group's primary, members, warnings and settings.
 
     \b
@@ -203,7 +203,7 @@ def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
 @setting_options
 @mutating
 @click.pass_obj
-def create(settings: Settings, /, group: str, change: ChangeOptions, **given: Any) -> None:
+def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given: Any) -> None:
     """Create a group. Omitted settings have defaults that suit most services.
 
     \b
@@ -229,7 +229,7 @@ def create(settings: Settings, /, group: str, change: ChangeOptions, **given: An
 @setting_options
 @mutating
 @click.pass_obj
-def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given: Any) -> None:
+def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **given: Any) -> None:
     """Change settings of a group. Omitted settings keep their values.
 
     Rejected if the group is modified concurrently.
@@ -269,7 +269,7 @@ def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given:
 @click.option("--yes", is_flag=True, help="Skip the prompt that --now shows on a terminal.")
 @mutating
 @click.pass_obj
-def delete(settings: Settings, group: str, now: bool, yes: bool, change: ChangeOptions) -> None:
+def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: ChangeOptions) -> None:
     """Delete a group. Its primary is demoted first, and members can no longer join.
 
     \b
@@ -320,7 +320,9 @@ def _check_wait_can_end(cluster: ClusterClient, group: str) -> None:
 @click.option("--reason", default="", help="Recorded in the audit log.")
 @mutating
 @click.pass_obj
-def end_wait(settings: Settings, group: str, yes: bool, reason: str, change: ChangeOptions) -> None:
+def end_wait(
+    settings: CliSettings, group: str, yes: bool, reason: str, change: ChangeOptions
+) -> None:
     """Stop waiting for a former primary in failsafe mode. Unsafe unless it is dead.
 
     coord then chooses the next primary by the group's usual rules, so a database loses no commits.

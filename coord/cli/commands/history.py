@@ -8,7 +8,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -41,7 +41,7 @@ PERCENTILES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
     help="Number of most recent transitions to show.",
 )
 @click.pass_obj
-def history(settings: Settings, group: str, limit: int) -> None:
+def history(settings: CliSettings, group: str, limit: int) -> None:
     """Show past transitions with cause, evidence, delay and delay percentiles.
 
     \b

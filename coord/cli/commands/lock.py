@@ -16,7 +16,7 @@ import click
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.cli import INHERITED_ENVIRONMENT
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Command, Settings, parse_timeout
+from coord.cli.options import CliSettings, Command, parse_timeout
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
@@ -49,7 +49,7 @@ COMMAND_BYTES_MAX = 160 << 10
 )
 @click.pass_obj
 def lock(
-    settings: Settings,
+    settings: CliSettings,
     group: str,
     command: tuple[str, ...],
     no_wait: bool,
@@ -145,7 +145,7 @@ def check_command(command: tuple[str, ...], args: tuple[str, ...]) -> None:
     exit_with(NOT_FOUND, f"command not found: {program!r}; check its path, and PATH")
 
 
-def read_group(settings: Settings, group: str) -> tuple[ClusterIdentity, int, list[str]]:
+def read_group(settings: CliSettings, group: str) -> tuple[ClusterIdentity, int, list[str]]:
     """Return the cluster, the number of slots, and the owner of each held slot as confirmed by a
     quorum."""
     request = discovery_pb2.ListMembersRequest(group=group)

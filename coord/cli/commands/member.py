@@ -7,7 +7,7 @@ import click
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.commands.drain import run_drain
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
 from coord.cli.rpc.endpoints import connect
 from coord.wire.conditions import staleness_of
@@ -29,7 +29,7 @@ def member() -> None:
 @member.command("list")
 @click.argument("group", required=False, shell_complete=GROUP)
 @click.pass_obj
-def list_members(settings: Settings, group: str | None) -> None:
+def list_members(settings: CliSettings, group: str | None) -> None:
     """List the members of one or all groups with role, health, progress and lease.
 
     \b
@@ -123,7 +123,12 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
 @mutating
 @click.pass_obj
 def drain(
-    settings: Settings, group: str, member: str, reason: str, no_wait: bool, change: ChangeOptions
+    settings: CliSettings,
+    group: str,
+    member: str,
+    reason: str,
+    no_wait: bool,
+    change: ChangeOptions,
 ) -> None:
     """Move all slots off a member and keep it from receiving new ones.
 
@@ -142,7 +147,7 @@ def drain(
 @click.argument("member", shell_complete=MEMBER)
 @mutating
 @click.pass_obj
-def undrain(settings: Settings, group: str, member: str, change: ChangeOptions) -> None:
+def undrain(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:
     """Allow a drained member to own slots again.
 
     \b
@@ -161,7 +166,7 @@ def undrain(settings: Settings, group: str, member: str, change: ChangeOptions) 
 @click.argument("member", shell_complete=MEMBER)
 @mutating
 @click.pass_obj
-def remove(settings: Settings, group: str, member: str, change: ChangeOptions) -> None:
+def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:
     """Remove a member from a group permanently.
 
     A live member first releases its slots and loses its session. Its name can then be reused. In

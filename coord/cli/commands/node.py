@@ -8,7 +8,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.completion import NODE
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, Cell, format_duration, format_size, table
 from coord.cli.rpc.endpoints import connect
 from coord.errors import OutcomeUnknown, after_change
@@ -26,7 +26,7 @@ def node() -> None:
 
 @node.command("list")
 @click.pass_obj
-def list_nodes(settings: Settings) -> None:
+def list_nodes(settings: CliSettings) -> None:
     """List nodes with their addresses, versions and applied log indexes.
 
     \b
@@ -99,7 +99,7 @@ def _address_options(*, required: bool) -> Callable[[F], F]:
 @mutating
 @click.pass_obj
 def add(
-    settings: Settings, /, name: str, observer: bool, change: ChangeOptions, **addresses: Any
+    settings: CliSettings, /, name: str, observer: bool, change: ChangeOptions, **addresses: Any
 ) -> None:
     """Add a node to the running cluster.
 
@@ -122,7 +122,7 @@ def add(
 @click.argument("name", shell_complete=NODE)
 @mutating
 @click.pass_obj
-def remove(settings: Settings, name: str, change: ChangeOptions) -> None:
+def remove(settings: CliSettings, name: str, change: ChangeOptions) -> None:
     """Remove a node permanently. It cannot rejoin with its old data.
 
     A leader transfers leadership first. A running node is notified and stops.
@@ -141,7 +141,7 @@ def remove(settings: Settings, name: str, change: ChangeOptions) -> None:
 @_address_options(required=False)
 @mutating
 @click.pass_obj
-def replace(settings: Settings, /, name: str, change: ChangeOptions, **addresses: Any) -> None:
+def replace(settings: CliSettings, /, name: str, change: ChangeOptions, **addresses: Any) -> None:
     """Replace a node that has lost its disk or its machine.
 
     Options that are omitted keep their values. Start the node with an empty data directory.
@@ -161,7 +161,7 @@ def replace(settings: Settings, /, name: str, change: ChangeOptions, **addresses
 @click.argument("to", required=False, default="", shell_complete=NODE)
 @mutating
 @click.pass_obj
-def transfer_leader(settings: Settings, to: str, change: ChangeOptions) -> None:
+def transfer_leader(settings: CliSettings, to: str, change: ChangeOptions) -> None:
     """Transfer Raft leadership to another node, e.g. before maintenance on the leader.
 
     No group's primary changes. Without TO, any up-to-date node is chosen.

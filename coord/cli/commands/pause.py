@@ -5,7 +5,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, Command, Settings, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CliSettings, Command, mutating, parse_duration
 from coord.cli.output.render import format_ms
 from coord.cli.rpc.endpoints import connect
 
@@ -23,7 +23,7 @@ from coord.cli.rpc.endpoints import connect
 @mutating
 @click.pass_obj
 def pause(
-    settings: Settings, group: str, reason: str, for_ms: int | None, change: ChangeOptions
+    settings: CliSettings, group: str, reason: str, for_ms: int | None, change: ChangeOptions
 ) -> None:
     """Suspend automatic failover and other automatic transitions of a group.
 
@@ -50,7 +50,7 @@ def pause(
 @click.argument("group", shell_complete=GROUP)
 @mutating
 @click.pass_obj
-def resume(settings: Settings, group: str, change: ChangeOptions) -> None:
+def resume(settings: CliSettings, group: str, change: ChangeOptions) -> None:
     """Resume automatic transitions of a paused group.
 
     \b

@@ -6,7 +6,7 @@ import click
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.rpc.endpoints import connect
 from coord.net.addresses import split_host_port
@@ -30,7 +30,7 @@ PRIMARY, STANDBY, NONE = 8, 0, 7
     help="Print a libpq connection string that lists all members and selects the primary.",
 )
 @click.pass_obj
-def role(settings: Settings, group: str, member: str | None, libpq: bool) -> None:
+def role(settings: CliSettings, group: str, member: str | None, libpq: bool) -> None:
     """Print a group's primary, or one member's role, as confirmed by a quorum.
 
     \b

@@ -6,7 +6,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.failsafe import format_failsafe_table
 from coord.cli.output.render import (
     BAD,
@@ -62,7 +62,7 @@ COLOURS = {
 
 @click.command(cls=Command)
 @click.pass_obj
-def status(settings: Settings) -> None:
+def status(settings: CliSettings) -> None:
     """Show an overview of the cluster: warnings, nodes and groups.
 
     Also works without a majority. It then shows the responding node's last known state with its
@@ -116,7 +116,7 @@ def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, s
         f"invariant violated: {violation}; see: coordctl verify"
         for violation in response.violations
     ]
-    staleness = staleness_of(response)  # `Settings.show` prints its message.
+    staleness = staleness_of(response)  # `CliSettings.show` prints its message.
     warnings = [text for text in response.warnings if not staleness or text != staleness.message]
     omitted = len(warnings) - MAX_WARNINGS
     return [

@@ -7,7 +7,7 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import schedule
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import ChangeOptions, Command, Settings, mutating
+from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, WARN, colorize, wrap
 from coord.cli.output.transitions import format_delay, format_movement
@@ -42,7 +42,7 @@ FAILOVER_TIMEOUT_MS = 90_000
 @mutating
 @click.pass_obj
 def switchover(
-    settings: Settings,
+    settings: CliSettings,
     group: str,
     to: str,
     slot: int,
@@ -76,7 +76,7 @@ def switchover(
         request,
         admin_pb2.SwitchoverResponse,
         default_timeout_ms=SWITCHOVER_TIMEOUT_MS,
-        progress=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
+        waiting_text=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
     )
     settings.show(response, lambda response: format_transition(response.transition, group, change))
 
@@ -99,7 +99,7 @@ def switchover(
 @mutating
 @click.pass_obj
 def failover(
-    settings: Settings,
+    settings: CliSettings,
     group: str,
     to: str,
     slot: int,
@@ -135,7 +135,8 @@ def failover(
         request,
         admin_pb2.FailoverResponse,
         default_timeout_ms=FAILOVER_TIMEOUT_MS,
-        progress=f"{group}: making {to} primary" + ("" if now else ", once the old lease expires"),
+        waiting_text=f"{group}: making {to} primary"
+        + ("" if now else ", once the old lease expires"),
     )
     if prompt:
         response.ClearField("losses")  # Already printed with the prompt.

@@ -4,7 +4,7 @@ import sys
 
 import click
 
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
 from coord.config.access import TOKEN_BYTES, Role, token_digest
 from coord.core.ids import NAME, NAME_RULE
@@ -26,7 +26,7 @@ ROLES = [role.name.lower() for role in Role]
     "--group", "groups", multiple=True, help="Group that a member token may join; repeatable."
 )
 @click.pass_obj
-def token(settings: Settings, name: str, role: str, groups: tuple[str, ...]) -> None:
+def token(settings: CliSettings, name: str, role: str, groups: tuple[str, ...]) -> None:
     """Generate an access token for NAME and its [[access]] section. Works offline.
 
     The token is printed only once; the configuration stores its digest. Use it in the SDK, in

@@ -14,7 +14,7 @@ from itertools import combinations
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.options import Command, Settings, parse_duration
+from coord.cli.options import CliSettings, Command, parse_duration
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -47,7 +47,7 @@ POLL_INTERVAL_S = 0.25
     help="How long to wait for missing nodes, e.g. one that was just restarted.",
 )
 @click.pass_obj
-def verify(settings: Settings, wait_ms: int | None) -> None:
+def verify(settings: CliSettings, wait_ms: int | None) -> None:
     """Check that the invariants hold and that all nodes have the same state.
 
     \b

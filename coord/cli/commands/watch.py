@@ -10,7 +10,7 @@ import grpc
 
 from coord.api.v1 import discovery_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Command, Settings
+from coord.cli.options import CliSettings, Command
 from coord.cli.output.changes import ChangeFormatter
 from coord.cli.output.pipes import echo_verbatim, is_stdout_broken
 from coord.cli.output.render import WARN, colorize, sanitize
@@ -26,7 +26,7 @@ WatchResponse = discovery_pb2.WatchResponse
 @click.command(cls=Command)
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
-def watch(settings: Settings, group: str) -> None:
+def watch(settings: CliSettings, group: str) -> None:
     """Show transitions and role changes as they happen, until Ctrl-C.
 
     If a node fails, resumes on another one. With -o json, prints one JSON object per line.

@@ -46,7 +46,7 @@ MAX_BACKOFF_S = 2.0
 """While nodes are overloaded, the pause doubles up to this."""
 MIN_ATTEMPT_S = 1.0
 """Minimum time that a node gets to respond before the next one is tried."""
-PROGRESS_INTERVAL_S = 0.2
+REDRAW_INTERVAL_S = 0.2
 
 
 class PendingRequest:
@@ -153,13 +153,13 @@ class ClusterClient:
         response_type: type[Response],
         *,
         default_timeout_ms: int = DEFAULT_TIMEOUT_MS,
-        progress: str = "",
+        waiting_text: str = "",
         accept: Callable[[Response], bool] = lambda _: True,
     ) -> Response:
         """Return the first current response that `accept` approves, or else the first received.
 
-        `default_timeout_ms` applies unless --timeout was given. Pass `progress` for a request that
-        waits for a cluster operation: on a terminal it is displayed with the elapsed time.
+        `default_timeout_ms` applies unless --timeout was given. Pass `waiting_text` for a request
+        that waits for a cluster operation: on a terminal it is displayed with the elapsed time.
 
         Raises the CoordError that the cluster returned, or Unavailable or OutcomeUnknown if no node
         completed the request.
@@ -169,7 +169,7 @@ class ClusterClient:
                 PendingRequest(request),
                 response_type,
                 self.timeout_s(default_timeout_ms),
-                progress,
+                waiting_text,
                 accept,
             )
         )
@@ -212,13 +212,13 @@ class ClusterClient:
         pending: PendingRequest,
         response_type: type[Response],
         timeout_s: float,
-        progress: str,
+        waiting_text: str,
         accept: Callable[[Response], bool],
     ) -> Response:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         try:
-            async with show_progress(progress):
+            async with show_waiting(waiting_text):
                 while True:
                     try:
                         await self.guard.check(timeout_s)
@@ -227,7 +227,7 @@ class ClusterClient:
                             raise pending.outcome_unknown(conflict.message) from None
                         raise
                     response = await self._try_each_node(
-                        pending, response_type, deadline, accept, long_running=bool(progress)
+                        pending, response_type, deadline, accept, long_running=bool(waiting_text)
                     )
                     if response is not None:
                         return response
@@ -340,7 +340,7 @@ def method_for(request: Message) -> str:
 
 
 @asynccontextmanager
-async def show_progress(text: str) -> AsyncIterator[None]:
+async def show_waiting(text: str) -> AsyncIterator[None]:
     """Show `text` and the elapsed time on stderr, if that is a terminal."""
     width = terminal_width(sys.stderr)
     if not text or not width:
@@ -355,7 +355,7 @@ async def show_progress(text: str) -> AsyncIterator[None]:
         while True:
             elapsed = f" ... {loop.time() - since:.1f} s"
             click.echo(f"\r{text[: line_width - len(elapsed)]}{elapsed}", nl=False, err=True)
-            await asyncio.sleep(PROGRESS_INTERVAL_S)
+            await asyncio.sleep(REDRAW_INTERVAL_S)
 
     ticker = asyncio.create_task(tick())
     try:

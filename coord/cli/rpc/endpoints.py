@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import grpc
 
-from coord.cli.options import Settings
+from coord.cli.options import CliSettings
 from coord.cli.rpc.channels import CliChannels
 from coord.cli.rpc.client import ClusterClient
 from coord.client.transport.binding import expected_cluster
@@ -28,14 +28,14 @@ DEFAULT_CONFIG = Path("cluster.toml")
 LOOPBACK = ("127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103")
 
 
-def connect(settings: Settings) -> ClusterClient:
+def connect(settings: CliSettings) -> ClusterClient:
     """Create a client that is closed when the current command ends."""
     cluster = create_client(settings)
     click.get_current_context().call_on_close(cluster.close)
     return cluster
 
 
-def create_client(settings: Settings, *, timeout_ms: int | None = None) -> ClusterClient:
+def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> ClusterClient:
     """Create a client that the caller must close. Raises ConfigError for an invalid file."""
     endpoints, config = resolve_endpoints(settings)
     tls, token = resolve_credentials(settings, config)
@@ -57,7 +57,7 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
     )
 
 
-def resolve_credentials(settings: Settings, config: Config | None) -> tuple[Tls | None, str]:
+def resolve_credentials(settings: CliSettings, config: Config | None) -> tuple[Tls | None, str]:
     """Return the TLS files and the token, from the options or else from the configuration."""
     client = config.client if config else Client()
     ca = settings.ca or (_find_ca(config) if config else None)
@@ -101,7 +101,7 @@ def _read_token(file: Path | None) -> str:
         raise ConfigError(f"cannot read the token in {file}: {error}") from None
 
 
-def resolve_endpoints(settings: Settings) -> tuple[tuple[str, ...], Config | None]:
+def resolve_endpoints(settings: CliSettings) -> tuple[tuple[str, ...], Config | None]:
     """Return the endpoints, and the configuration that supplies the other settings."""
     explicit = settings.explicit
     if settings.endpoints and ("endpoints" in explicit or "config" not in explicit):
@@ -117,7 +117,7 @@ def resolve_endpoints(settings: Settings) -> tuple[tuple[str, ...], Config | Non
     return tuple(node.api for node in config.nodes), config
 
 
-def _load_beside_endpoints(settings: Settings) -> Config | None:
+def _load_beside_endpoints(settings: CliSettings) -> Config | None:
     """The file for given endpoints. An invalid one is skipped, so that -e works in an emergency.
 
     A ./cluster.toml that was not named may belong to another cluster, which must not get its token.
@@ -138,7 +138,7 @@ def _load_beside_endpoints(settings: Settings) -> Config | None:
     return config if _share_a_node(endpoints_or_default(settings.endpoints), nodes) else None
 
 
-def _lacks_ca(settings: Settings) -> bool:
+def _lacks_ca(settings: CliSettings) -> bool:
     """Whether the options ask for TLS, but name no CA."""
     schemes = {endpoint.partition("://")[0].lower() for endpoint in settings.endpoints}
     return not settings.ca and bool(settings.cert or settings.key or schemes & set(TLS_SCHEMES))

@@ -16,14 +16,14 @@ POLL_MS = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class PoolJob:
     """A function that was passed to a pool of threads or processes."""
 
     name: str
     future: Future[Any]
 
 
-Item: TypeAlias = Job | asyncio.Task[Any] | Thread | Process
+Item: TypeAlias = PoolJob | asyncio.Task[Any] | Thread | Process
 
 
 class Spawned:
@@ -52,7 +52,7 @@ class Spawned:
         if shielded:
             self._shielded.add(item)
         # At once where that is possible, because these hold their results.
-        if isinstance(item, Job):
+        if isinstance(item, PoolJob):
             item.future.add_done_callback(lambda _: self._forget(item))
         elif isinstance(item, asyncio.Task):
             item.add_done_callback(lambda _: self._forget(item))
@@ -132,7 +132,7 @@ def top_level_package(module: str) -> str:
 
 def describe(item: Item) -> str:
     match item:
-        case Job():
+        case PoolJob():
             return f"the job {item.name}"
         case Process():
             return f"process {item.pid}"
@@ -144,7 +144,7 @@ def describe(item: Item) -> str:
 
 def _has_ended(item: Item) -> bool:
     match item:
-        case Job():
+        case PoolJob():
             return item.future.done()
         case Process():
             return not item.is_running()

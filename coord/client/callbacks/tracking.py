@@ -27,7 +27,7 @@ from typing import Any
 
 from coord.client.callbacks import processes
 from coord.client.callbacks.calls import Call, current_call
-from coord.client.callbacks.spawned import Job, Spawned, top_level_package
+from coord.client.callbacks.spawned import PoolJob, Spawned, top_level_package
 
 INTERMEDIARIES = {
     __name__,
@@ -96,7 +96,7 @@ def _submit(
     pickles = isinstance(pool, PICKLING_POOLS)
     function = job if pickles else partial(_run_as, call, job)
     future = submit(pool, function, *args, **keywords)
-    spawned.add(Job(_name(job), future))
+    spawned.add(PoolJob(_name(job), future))
     return future
 
 
@@ -116,7 +116,7 @@ async def _run_in_anyio_thread(
         finally:
             future.set_result(None)
 
-    spawned.add(Job(_name(function), future))
+    spawned.add(PoolJob(_name(function), future))
     try:
         return await run(job, args, *more, **keywords)
     finally:

@@ -65,7 +65,7 @@ class _Times:
     requested: bool = False
 
 
-class Watchdog:
+class CallbackWatchdog:
     """Use the instance `watchdog`. Its thread starts with the first call."""
 
     def __init__(self) -> None:
@@ -121,6 +121,6 @@ class Watchdog:
         return min((times.due_s for times in all_watched.values()), default=None)
 
 
-watchdog = Watchdog()
+watchdog = CallbackWatchdog()
 # A program that exits without closing its members leaves nobody to stop these.
 atexit.register(lambda: kill_trees(watchdog.processes()))

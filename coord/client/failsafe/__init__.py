@@ -3,4 +3,6 @@ successor promises not to take over.
 
 `tracker` has the rules, without I/O. `runner` connects them to `links`, the gRPC connections
 between members. `incarnation` decides which process counts as the same successor after a restart.
+`addresses` and `certificate` give a member its end of the links. `messages` converts to and from
+protobuf, and `handoff` to and from the state that an agent leaves for the next.
 """

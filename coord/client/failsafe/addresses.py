@@ -30,7 +30,7 @@ class Addresses:
                 f"'{self.advertised}': pass that as failsafe_listen"
             )
 
-    async def choose(self, nodes: Iterable[str]) -> "Choice":
+    async def choose(self, nodes: Iterable[str]) -> "AddressChoice":
         """Raises OSError."""
         host, port = _parse("failsafe_address", self.advertised)
         listen_host, listen_port = _parse("failsafe_listen", self.listen)
@@ -40,11 +40,11 @@ class Addresses:
             host = host or listen_host or await _local_ip(nodes)
             # gRPC cannot share credentials that change between several sockets.
             listen_host = (await resolve(listen_host or host))[0]
-        return Choice(host, port or 0, listen_host, listen_port or port or 0)
+        return AddressChoice(host, port or 0, listen_host, listen_port or port or 0)
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class AddressChoice:
     host: str
     port: int
     """0: the port that is bound."""

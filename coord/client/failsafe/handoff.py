@@ -4,7 +4,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Self
 
 from coord.client.failsafe.links import Endpoint
-from coord.client.failsafe.tracker import FailsafeView, Listener, Peer
+from coord.client.failsafe.tracker import FailsafeListener, FailsafeView, Peer
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,5 +39,7 @@ def _with_hex(items: list[tuple[str, Any]]) -> dict[str, Any]:
     return {key: value.hex() if isinstance(value, bytes) else value for key, value in items}
 
 
-def _listener(data: dict[str, str]) -> Listener:
-    return Listener(data["incarnation"], data["address"], bytes.fromhex(data["certificate"]))
+def _listener(data: dict[str, str]) -> FailsafeListener:
+    return FailsafeListener(
+        data["incarnation"], data["address"], bytes.fromhex(data["certificate"])
+    )

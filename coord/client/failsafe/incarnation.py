@@ -23,7 +23,7 @@ NETWORK_NAMESPACE = "/proc/thread-self/ns/net"
 _sockets: WeakSet[socket.socket] = WeakSet()
 
 
-class Incarnation:
+class FailsafeIncarnation:
     """Holds the name until `release`."""
 
     def __init__(

@@ -14,15 +14,15 @@ import grpc.aio
 from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
 from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.incarnation import Incarnation
-from coord.client.failsafe.tracker import Listener, Peer
+from coord.client.failsafe.incarnation import FailsafeIncarnation
+from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.transport.channel import OPTIONS, open_channel
 from coord.errors import Unavailable
 from coord.net.addresses import join_address
 from coord.net.sockets import NOT_LOCAL, bind
 from coord.ports import RandomSource
 
-Answer: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
+AnswerPromise: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
 """Handles an authenticated request. Returns why it is refused, or nothing."""
 
 STOP_GRACE_S: Final = 0.1
@@ -71,10 +71,10 @@ class Endpoint:
     """The incarnation, if the kernel could not give one."""
 
 
-class Links(Protocol):
+class FailsafeLinks(Protocol):
     async def open(
         self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
-    ) -> tuple[Listener, Endpoint]:
+    ) -> tuple[FailsafeListener, Endpoint]:
         """Starts to listen. Raises OSError."""
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
@@ -88,10 +88,15 @@ class Links(Protocol):
 
 
 class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
-    """Implements `Links`."""
+    """Implements `FailsafeLinks`."""
 
     def __init__(
-        self, group: str, member: str, addresses: Addresses, rng: RandomSource, answer: Answer
+        self,
+        group: str,
+        member: str,
+        addresses: Addresses,
+        rng: RandomSource,
+        answer: AnswerPromise,
     ) -> None:
         self._group, self._member = group, member
         self._addresses = addresses
@@ -101,14 +106,14 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         self._peers: tuple[Peer, ...] = ()
         self._trusted: tuple[Peer, ...] = ()
         """The peers in the server's current TLS configuration."""
-        self._incarnation: Incarnation | None = None
+        self._incarnation: FailsafeIncarnation | None = None
         self._server: grpc.aio.Server | None = None
-        self._channels: dict[Listener, grpc.aio.Channel] = {}
+        self._channels: dict[FailsafeListener, grpc.aio.Channel] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
     async def open(
         self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
-    ) -> tuple[Listener, Endpoint]:
+    ) -> tuple[FailsafeListener, Endpoint]:
         if inherited is None:
             self._key, self._certificate = await asyncio.to_thread(certificate.create)
         else:
@@ -146,10 +151,12 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         self._server = server
         await server.start()
         random = inherited.random_incarnation if inherited else ""
-        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng, random)
+        self._incarnation = FailsafeIncarnation(
+            cluster_id, self._group, self._member, self._rng, random
+        )
         address = join_address(host, port or listen_port)
         return (
-            Listener(self._incarnation.name, address, self._certificate),
+            FailsafeListener(self._incarnation.name, address, self._certificate),
             Endpoint(
                 self._key.decode(),
                 self._certificate.hex(),
@@ -200,7 +207,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
         return failsafe_pb2.PromiseResponse()
 
-    def _channel(self, listener: Listener) -> grpc.aio.Channel:
+    def _channel(self, listener: FailsafeListener) -> grpc.aio.Channel:
         if listener not in self._channels:
             if not (trusted := _to_pem(listener.certificate)):
                 raise Unavailable("it has registered an invalid certificate")

@@ -5,8 +5,8 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import failsafe_pb2
 from coord.client.failsafe.tracker import (
     AskPromise,
+    FailsafeListener,
     FailsafeView,
-    Listener,
     Peer,
     SendFailsafeReport,
 )
@@ -32,8 +32,8 @@ def view_from_proto(roles: failsafe_pb2.FailsafeRoles) -> FailsafeView:
     )
 
 
-def _listener(entry: failsafe_pb2.Successor) -> Listener:
-    return Listener(entry.incarnation, entry.address, entry.certificate)
+def _listener(entry: failsafe_pb2.Successor) -> FailsafeListener:
+    return FailsafeListener(entry.incarnation, entry.address, entry.certificate)
 
 
 def report_to_proto(report: SendFailsafeReport) -> failsafe_pb2.FailsafeReport:

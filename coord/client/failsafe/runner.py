@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.api.v1 import failsafe_pb2
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.links import Links
+from coord.client.failsafe.links import FailsafeLinks
 from coord.client.failsafe.messages import request_to_proto
 from coord.client.failsafe.tracker import AskPromise, Peer
 from coord.client.handoff import HandoffTracker
@@ -42,7 +42,7 @@ class FailsafeRunner:
         tracker.failsafe.node_ms = pool.clock.node_ms
         self._pool = pool
         self._run_actions = run_actions
-        self._links: Links | None = None
+        self._links: FailsafeLinks | None = None
         self._cluster_id = ""
         self._serving: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -128,7 +128,7 @@ class FailsafeRunner:
             self._tracker.failsafe.listening(None)
 
     async def _serve(
-        self, links: Links, cluster_id: str, previous: asyncio.Task[None] | None
+        self, links: FailsafeLinks, cluster_id: str, previous: asyncio.Task[None] | None
     ) -> None:
         """Listens until it is cancelled. `previous` may still hold the port and the incarnation."""
         tracker, logged = self._tracker, ""
@@ -158,7 +158,7 @@ class FailsafeRunner:
         finally:
             await links.close()
 
-    async def _ask(self, links: Links, action: AskPromise) -> None:
+    async def _ask(self, links: FailsafeLinks, action: AskPromise) -> None:
         peer = action.peer
         try:
             await links.ask(peer, request_to_proto(action), self._tracker.lease_ms)

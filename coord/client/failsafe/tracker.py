@@ -35,7 +35,7 @@ JITTER_DIVISOR = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Listener:
+class FailsafeListener:
     """Where a member answers requests for promises, and as whom."""
 
     incarnation: str
@@ -48,7 +48,7 @@ class Peer:
     """Another successor."""
 
     member: str
-    listener: Listener
+    listener: FailsafeListener
     promise_ms: int
 
 
@@ -60,7 +60,7 @@ class FailsafeView:
     version: int
     limit_ms: int
     peers: tuple[Peer, ...]
-    registered: Listener | None
+    registered: FailsafeListener | None
     lowest_term: int
     former_term: int
     former_promise_ms: int
@@ -84,7 +84,7 @@ class AskPromise:
 @dataclass(frozen=True, slots=True)
 class SendFailsafeReport:
     session: bytes
-    listener: Listener
+    listener: FailsafeListener
     acknowledged: int
     lowest_term: int
     tested: int
@@ -129,10 +129,10 @@ class FailsafeTracker:
 
     def __init__(self) -> None:
         self.node_ms: Callable[[], NodeMs] = NodeMs
-        """Reads the clock on which promises run. It stands still until the driver has set it."""
+        """Reads the clock on which promises run. It stands still until the runner has set it."""
         self.view: FailsafeView | None = None
         """None unless the group is in failsafe mode."""
-        self.listener: Listener | None = None
+        self.listener: FailsafeListener | None = None
         self.stopped_certificates: tuple[str, ...] = ()
         """Those of this member that had stopped before it started to listen."""
         self.extended_ms = MemberMs(0)
@@ -174,7 +174,7 @@ class FailsafeTracker:
         else:
             self._lowest_term = max(self._lowest_term, view.lowest_term)
 
-    def listening(self, listener: Listener | None) -> None:
+    def listening(self, listener: FailsafeListener | None) -> None:
         """From now on, no other process makes promises for this incarnation. None: it has stopped
         listening."""
         self.listener, self.has_stopped_offline = listener, False

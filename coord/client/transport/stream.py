@@ -10,7 +10,7 @@ import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.links import Answer, GrpcLinks, Links
+from coord.client.failsafe.links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport import hedging
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
@@ -77,8 +77,8 @@ class StreamFactory(ChannelPool):
         return int(hedging.SPARE_IDLE_MS * (1 + self._rng.fraction()))
 
     def failsafe_links(
-        self, group: str, member: str, addresses: Addresses, answer: Answer
-    ) -> Links:
+        self, group: str, member: str, addresses: Addresses, answer: AnswerPromise
+    ) -> FailsafeLinks:
         """A member's connections to the other members of its group."""
         return GrpcLinks(group, member, addresses, self._rng, answer)
 

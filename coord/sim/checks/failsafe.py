@@ -21,7 +21,7 @@ ROUNDING_US = 2 * MS
 
 
 @dataclass(slots=True)
-class _Session:
+class _CheckedSession:
     group: GroupName
     limit_ms: int
     """The longest limit that its group has had since it was opened, and at least its lease."""
@@ -49,7 +49,7 @@ class FailsafeChecker:
         self._quiet = False
         self._watched: set[GroupName] = set()
         """Groups that have ever been in failsafe mode."""
-        self._sessions: dict[bytes, _Session] = {}
+        self._sessions: dict[bytes, _CheckedSession] = {}
         self._promised_us: dict[str, int] = {}
         """Incarnation -> the end of its last promise."""
         self._extended_us: dict[GroupName, dict[int, int]] = {}
@@ -91,7 +91,7 @@ class FailsafeChecker:
                         if known is not None and sequence > known.sequence:
                             known.sequence, known.renewed_us = sequence, self._world.now_us
                 case Opened(session):
-                    self._sessions[session.id] = _Session(session.group, session.ttl_ms)
+                    self._sessions[session.id] = _CheckedSession(session.group, session.ttl_ms)
                     changed = True
                 case Ended(session, Cause.ASSERTED, _):
                     self.declare_dead(session.group, self._groups[session.group].slots[0].term)

@@ -14,7 +14,7 @@ from coord.sim.cluster.programs import Programs
 from coord.sim.env.kernel import Handle, SimLoop, current
 
 
-class Link:
+class GuardianSocket:
     """The socket between agent and guardian. Serves the agent as its `asyncio.StreamWriter`."""
 
     def __init__(self, guardian: "SimGuardian") -> None:
@@ -57,8 +57,8 @@ class SimGuardian:
         self._member = member
         self._parent = parent
         self._programs = programs
-        self._link: Link | None = None
-        self._pending: deque[Link] = deque()
+        self._link: GuardianSocket | None = None
+        self._pending: deque[GuardianSocket] = deque()
         self._notified = False
         self._exited: dict[int, str] = {}
         self._timer: Handle | None = None
@@ -66,8 +66,8 @@ class SimGuardian:
         self._backstop: Handle | None = None
         self.process.on_exit.append(self._on_exit)
 
-    def connect(self) -> Link:
-        self._pending.append(link := Link(self))
+    def connect(self) -> GuardianSocket:
+        self._pending.append(link := GuardianSocket(self))
         self.process.call_soon(self._accept)
         return link
 

@@ -1,4 +1,4 @@
-"""Replaces gRPC below the real failsafe driver: requests for promises over the simulated network.
+"""Replaces gRPC below the real failsafe runner: requests for promises over the simulated network.
 
 A connection needs the certificates that both ends expect, as with mutual TLS.
 """
@@ -10,8 +10,8 @@ from functools import partial
 from typing import Protocol
 
 from coord.api.v1 import failsafe_pb2
-from coord.client.failsafe.links import Answer, Endpoint
-from coord.client.failsafe.tracker import Listener, Peer
+from coord.client.failsafe.links import AnswerPromise, Endpoint
+from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.errors import Unavailable
 from coord.net.addresses import split_host_port
 from coord.sim.env.clock import MS, World
@@ -39,20 +39,20 @@ class LinksOwner(Protocol):
 
 
 class SimLinks:
-    """Implements `client.failsafe.links.Links`."""
+    """Implements `client.failsafe.links.FailsafeLinks`."""
 
-    def __init__(self, owner: LinksOwner, group: str, member: str, answer: Answer) -> None:
+    def __init__(self, owner: LinksOwner, group: str, member: str, answer: AnswerPromise) -> None:
         self._owner = owner
         self._name = f"{group}/{member}"
         self._answer = answer
         self._loop = current()
         self._namespace = self._loop.kernel.network_namespace
         self._peers: dict[bytes, Peer] = {}
-        self._listener = Listener("", "", b"")
+        self._listener = FailsafeListener("", "", b"")
 
     async def open(
         self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
-    ) -> tuple[Listener, Endpoint]:
+    ) -> tuple[FailsafeListener, Endpoint]:
         owner = self._owner
         await asyncio.sleep(OPEN_MAX_S * owner.rng.fraction())
         endpoint = inherited or Endpoint(
@@ -67,7 +67,7 @@ class SimLinks:
             incarnation = endpoint.random_incarnation or owner.rng.token(8).hex()
             endpoint = replace(endpoint, random_incarnation=incarnation)
         self._namespace.bound.add(incarnation)
-        self._listener = Listener(incarnation, address, bytes.fromhex(endpoint.certificate))
+        self._listener = FailsafeListener(incarnation, address, bytes.fromhex(endpoint.certificate))
         owner.ports[address] = self
         self._loop.on_exit.append(self._release)
         return self._listener, endpoint

@@ -281,8 +281,8 @@ class SimMember:
             **options,
         )
         client.pool_factory = lambda: SimNodes(self, self._nodes, directory)
-        incarnation = f"{self.host} life {self._generation}"
-        client._describe_process = lambda: incarnation  # type: ignore[method-assign]
+        description = f"{self.host} life {self._generation}"
+        client._describe_process = lambda: description  # type: ignore[method-assign]
         self._member, self.tracker = client, options["tracker"]
         self._send_report()
         return client

@@ -94,7 +94,7 @@ class CrashOnError:
 
 
 class SimNode:
-    """One node's machine and process, across restarts. Implements `network.Host`."""
+    """One node's machine and process, across restarts. Implements `network.NetworkHost`."""
 
     def __init__(
         self,

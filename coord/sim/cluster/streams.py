@@ -80,8 +80,8 @@ class SimNodes(StreamFactory):
         raise Unavailable(f"{endpoint} does not answer")
 
     def failsafe_links(
-        self, group: str, member: str, addresses: Addresses, answer: links.Answer
-    ) -> links.Links:
+        self, group: str, member: str, addresses: Addresses, answer: links.AnswerPromise
+    ) -> links.FailsafeLinks:
         return SimLinks(self._member, group, member, answer)
 
 
@@ -96,7 +96,7 @@ def header_of(node: SimNode) -> types_pb2.ResponseHeader:
     )
 
 
-class _Pipe:
+class _Direction:
     """One direction of a connection: messages arrive in order, or the connection fails."""
 
     def __init__(self, member: StreamOwner, start: str, end: str, fail: Callable[[], None]) -> None:
@@ -157,8 +157,8 @@ class SimStream:
         self._open = True
         self._checking = False
         self._knows_failsafe = member.knows_failsafe
-        self._up = _Pipe(member, member.host, node.name, self._fail)
-        self._down = _Pipe(member, node.name, member.host, self._fail)
+        self._up = _Direction(member, member.host, node.name, self._fail)
+        self._down = _Direction(member, node.name, member.host, self._fail)
         self._handler: SessionHandler | None = None
         if node.alive:
             self._handler = SessionHandler(node, member.rng, member.check_ack, self._respond)

@@ -20,7 +20,7 @@ HEADER_BYTES = 70
 """What IP, TCP and TLS add to a message."""
 
 
-class Host(Protocol):
+class NetworkHost(Protocol):
     """A process at one end of a link."""
 
     name: NodeName
@@ -85,7 +85,7 @@ class Network:
         self._rng = rng
         self._blocked: dict[tuple[str, str], int] = {}
         """How many faults block this direction."""
-        self._hosts: dict[NodeName, Host] = {}
+        self._hosts: dict[NodeName, NetworkHost] = {}
         self._links: dict[tuple[NodeName, NodeName], int] = {}
         """Pairs that are connected now, with the connection's number."""
         self._linked_us: dict[tuple[NodeName, NodeName], int] = {}
@@ -176,7 +176,7 @@ class Network:
 
     # ---- the nodes' links ----
 
-    def add(self, host: Host) -> None:
+    def add(self, host: NetworkHost) -> None:
         self._hosts[host.name] = host
 
     def send(self, start: NodeName, end: NodeName, envelope: peer_pb2.Envelope) -> None:
@@ -284,7 +284,7 @@ class Network:
             self._world.after(MS, partial(self._notify_link_down, other, name))
         self.links_changed()
 
-    def _notify_link_down(self, host: Host, peer: NodeName) -> None:
+    def _notify_link_down(self, host: NetworkHost, peer: NodeName) -> None:
         if host.alive:
             host.link_down(peer)
 

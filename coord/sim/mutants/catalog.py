@@ -26,7 +26,7 @@ from coord.sim.mutants.settings import SETTINGS_MUTANTS
 from coord.sim.mutants.wall_clocks import WALL_CLOCK_MUTANTS
 from coord.sim.options import Options
 from coord.sim.patches import PatchError, Patches
-from coord.sim.runner import Result, Simulation
+from coord.sim.runner import RunResult, Simulation
 
 RUNS_MAX = 60
 """The number of seeds after which a mutant counts as undetected."""
@@ -354,9 +354,9 @@ def apply_mutant(mutant: Mutant) -> Iterator[None]:
 class MutantResult:
     mutant: Mutant
     runs: int
-    result: Result | None
+    result: RunResult | None
     """The run that detected it; None if it survived."""
-    baseline: Result | None = None
+    baseline: RunResult | None = None
     """The same run without the mutation."""
 
     @property

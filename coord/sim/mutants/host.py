@@ -80,7 +80,7 @@ def orphans_survive(patches: Patches) -> None:
     patches.wrap(Jobs, "_kill", kill)
 
 
-def driver_does_not_wait(patches: Patches) -> None:
+def runner_does_not_wait(patches: Patches) -> None:
     def carry_out(original: Original, self: SessionRunner, action: Any) -> None:
         original(self, action)
         if isinstance(action, Demote):
@@ -89,7 +89,7 @@ def driver_does_not_wait(patches: Patches) -> None:
     patches.wrap(SessionRunner, "_execute", carry_out)
 
 
-def driver_log_blocks(patches: Patches) -> None:
+def runner_log_blocks(patches: Patches) -> None:
     for module in (runner, joining):
         patches.replace(module, "log", logging.getLogger("coord.sim.unqueued"))
 
@@ -151,16 +151,16 @@ HOST_MUTANTS = (
         agents=True,
     ),
     Mutant(
-        name="driver-does-not-wait",
-        safeguard="the driver releases a slot only after on_demote has returned",
-        change=driver_does_not_wait,
+        name="runner-does-not-wait",
+        safeguard="the session runner releases a slot only after on_demote has returned",
+        change=runner_does_not_wait,
         faults=("operator_moves_a_slot", "program_ignores_sigterm"),
         agents=True,
     ),
     Mutant(
-        name="driver-log-blocks",
+        name="runner-log-blocks",
         safeguard="a blocked log does not delay on_demote",
-        change=driver_log_blocks,
+        change=runner_log_blocks,
         faults=("block_log", "isolate_member"),
         fault_scale=1.5,
     ),

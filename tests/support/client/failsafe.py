@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
-from coord.client.failsafe.tracker import AskPromise, FailsafeView, Listener, Peer
+from coord.client.failsafe.tracker import AskPromise, FailsafeListener, FailsafeView, Peer
 from coord.client.session import LeaseTracker, SendHeartbeat
 from tests.support.client.trackers import S1, only, open_session
 
-OWN = Listener("own", "own:1", b"own")
-B, C = (Peer(name, Listener(name, f"{name}:1", name.encode()), 3030) for name in "bc")
+OWN = FailsafeListener("own", "own:1", b"own")
+B, C = (Peer(name, FailsafeListener(name, f"{name}:1", name.encode()), 3030) for name in "bc")
 TERM = 7
 VIEW = FailsafeView(
     cluster_id="c",
