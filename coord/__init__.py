@@ -21,7 +21,7 @@ The layers. Each imports only those below it; packages joined by | do not import
     limits                                admission control
     system | logqueue                     clocks, randomness and disks; non-blocking logging
     core                                  the state machine and the planner, without I/O
-    ports                                 interfaces that `system` and `sim` implement
+    interfaces                            protocols that `system` and `sim` implement
     errors                                exception classes
     compat                                aliases for the public names of earlier releases
 

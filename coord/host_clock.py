@@ -7,7 +7,7 @@ from functools import cache
 
 from coord.core.pauses import HostOffset
 from coord.errors import InvalidArgument
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 from coord.system import SystemClock, device_clock_ns, steady_ns
 
 VARIABLE = "COORD_HOST_CLOCK"

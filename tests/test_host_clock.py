@@ -175,7 +175,7 @@ def test_a_setting_that_names_no_clock_is_an_error(machine, setting):
 def test_the_type_checker_keeps_the_two_kinds_of_time_apart(tmp_path):
     right = ["own = own + 5", "print(own - own > 5, wait <= wait - 5)", "own = max(own, own)"]
     wrong = ["own = wait", "own = wait + 5", "print(own < wait)", "print(own - wait > 5)"]
-    head = ["from coord.ports import MemberMs, NodeMs", "own, wait = MemberMs(1), NodeMs(1)"]
+    head = ["from coord.interfaces import MemberMs, NodeMs", "own, wait = MemberMs(1), NodeMs(1)"]
     program = "\n".join(head + wrong + right)
     report, *_ = mypy.run(
         ["--config-file=", f"--cache-dir={tmp_path}", "--follow-imports=silent", "-c", program]

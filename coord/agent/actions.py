@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 
 class Grant(NamedTuple):

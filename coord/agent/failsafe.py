@@ -7,7 +7,7 @@ from typing import Any
 from coord.client.failsafe.tracker import FailsafeView
 from coord.client.records import Primary
 from coord.client.session import LeaseTracker
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 
 class FailsafeState:

@@ -26,7 +26,7 @@ from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.host_clock import member_clock
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 from coord.system import SystemRandomSource
 
 FORWARDED_SIGNALS = (

@@ -37,7 +37,7 @@ from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
-from coord.ports import Clock, MemberMs
+from coord.interfaces import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 

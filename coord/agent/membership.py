@@ -18,7 +18,7 @@ from coord.client.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
-from coord.ports import Clock, MemberMs
+from coord.interfaces import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 

@@ -12,7 +12,7 @@ from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import BackgroundTasks
 from coord.core.replication import Replication, ReplicationState
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

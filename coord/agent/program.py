@@ -17,7 +17,7 @@ from coord.agent.tasks import error_message
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.errors import CoordError
-from coord.ports import Clock, MemberMs
+from coord.interfaces import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 

@@ -41,7 +41,7 @@ from coord.agent.actions import (
     Stopped,
     WriteLog,
 )
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 MARGIN_DIVISOR = 10
 """The kill deadline is a tenth of the lease (at least MARGIN_MS) before the lease expires. Killing

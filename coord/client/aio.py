@@ -28,7 +28,7 @@ from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
 from coord.host_clock import MemberClock, member_clock
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
 from coord.wire.replication import encode_replication
 

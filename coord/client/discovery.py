@@ -27,7 +27,7 @@ from coord.client.transport.pool import ChannelPool
 from coord.client.transport.survey import Metadata
 from coord.compat import accept_old_keywords
 from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 
 ATTEMPT_TIMEOUT_MS = 2_000

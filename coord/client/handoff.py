@@ -17,7 +17,7 @@ from typing import Any, Self, TypeAlias
 from coord.client.failsafe.handoff import FailsafeHandoff
 from coord.client.failsafe.links import Endpoint
 from coord.client.session import Action, Authority, LeaseTracker, Promote
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
 SEQUENCES_PER_ERA = 1 << 32

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from coord.client.session import Authority, LeaseTracker
 from coord.host_clock import PauseMeter
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 
 class Ownership:

@@ -9,8 +9,8 @@ from coord.api.v1 import member_pb2
 from coord.client.transport.binding import ClusterBinding
 from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
+from coord.interfaces import RandomSource
 from coord.logqueue import sdk_logger
-from coord.ports import RandomSource
 from coord.system.files import write_atomically
 
 log = sdk_logger("coord.client.joining")  # Logger names are public and do not follow file names.

@@ -7,7 +7,7 @@ from coord.api.v1 import member_pb2
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.session import SendClose, SendReleased
 from coord.client.transport.hedged_streams import HedgedStreams
-from coord.ports import Clock, MemberMs
+from coord.interfaces import Clock, MemberMs
 
 RELEASE_BATCH_MS = 10
 """Minimum gap between Released messages. The first is sent at once, because a successor may be

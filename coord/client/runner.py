@@ -44,8 +44,8 @@ from coord.client.session import (
 )
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
+from coord.interfaces import Clock, MemberMs
 from coord.logqueue import sdk_logger
-from coord.ports import Clock, MemberMs
 
 log = sdk_logger("coord.client")
 

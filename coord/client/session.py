@@ -1,7 +1,7 @@
 """The member's lease state machine: when it may act as primary, and when it must stop.
 
 `LeaseTracker` does no I/O. Its runner passes in each event with the time (`now`, in ms on the
-member's monotonic clock, `ports.Clock.member_ms`) and executes the returned actions in order. One
+member's monotonic clock, `Clock.member_ms`) and executes the returned actions in order. One
 tracker serves one member across all of its sessions.
 
 The rules:
@@ -44,7 +44,7 @@ from coord.client.failsafe.tracker import (
 from coord.client.transport.hedging import Lease
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 REMEMBERED_HEARTBEATS = 64
 """Unacknowledged heartbeats whose send times are kept. Three are sent per lease, and a hedge for

@@ -21,7 +21,7 @@ from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionS
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
 from coord.host_clock import member_clock
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
 
 UNSENT_MAX: Final = 20_000

@@ -29,7 +29,7 @@ from coord.client.transport.channel import Tls, Token
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import Unavailable
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 
 
 class MemberOptions(TypedDict, total=False):

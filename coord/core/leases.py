@@ -18,7 +18,7 @@ from functools import lru_cache
 from typing import TypeVar
 
 from coord.core.ids import Handle, LogIndex, MonoMs
-from coord.ports import MemberMs, NodeMs
+from coord.interfaces import MemberMs, NodeMs
 
 _Time = TypeVar("_Time", MemberMs, int)
 
@@ -79,7 +79,7 @@ class LeaseClock:
         """The waits of sessions that have a different one."""
 
     def read(self, reading_ms: NodeMs) -> MonoMs:
-        """Advances to a new reading of `ports.Clock.node_ms`. Elapsed time beyond one step is
+        """Advances to a new reading of `interfaces.Clock.node_ms`. Elapsed time beyond one step is
         discarded and never made up for."""
         elapsed_ms = reading_ms - self._reading_ms
         self._reading_ms = reading_ms

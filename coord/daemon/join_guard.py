@@ -28,7 +28,7 @@ from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.engine.bootstrap import read_origin
 from coord.errors import StorageError
-from coord.ports import Disk
+from coord.interfaces import Disk
 from coord.store.v1 import peer_pb2
 
 FILE_NAME = "admission"

@@ -10,9 +10,9 @@ import logging
 from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import MARKER, NO_DOWNGRADE
 from coord.errors import ConfigError, CoordError
+from coord.interfaces import Disk
 from coord.node.coordinator import Coordinator
 from coord.node.state_check import StateDiverged
-from coord.ports import Disk
 
 log = logging.getLogger("coord.daemon")
 

@@ -12,8 +12,8 @@ from coord.engine.storage import identity, segments, snapshot
 from coord.engine.storage.journal import MARKER
 from coord.engine.stored_log import read_log
 from coord.errors import StorageError
+from coord.interfaces import Disk
 from coord.node.replay import replay
-from coord.ports import Disk
 from coord.system import LOCK, SystemDisk
 from coord.wire.states import decode_state
 

@@ -13,7 +13,7 @@ from coord.engine.storage.identity import NodeIdentity, write_identity
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
-from coord.ports import Disk, RandomSource
+from coord.interfaces import Disk, RandomSource
 
 ORIGIN = "origin"
 """The file that holds the digest of the initial state."""

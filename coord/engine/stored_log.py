@@ -7,7 +7,7 @@ from coord.engine.interface import Entry, LogTail
 from coord.engine.raft.validation import reconcile
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
-from coord.ports import Disk
+from coord.interfaces import Disk
 
 log = logging.getLogger("coord.engine")
 

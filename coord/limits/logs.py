@@ -4,7 +4,7 @@ import logging
 from collections.abc import Mapping
 from typing import Final
 
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.system import SystemClock
 
 INTERVAL_S: Final = 10.0

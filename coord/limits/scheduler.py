@@ -23,7 +23,7 @@ from itertools import count
 from typing import Any, Final, TypeAlias, TypeVar
 
 from coord.errors import TooMuch
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 T = TypeVar("T")
 

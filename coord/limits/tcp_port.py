@@ -7,10 +7,10 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from coord.interfaces import Clock
 from coord.limits.listener import AcceptedConnection, Listener
 from coord.limits.scheduler import LoopShare
 from coord.net.sockets import bind_all, bound_ip, resolve
-from coord.ports import Clock
 
 BACKLOG: Final = 256
 KERNEL_BUFFER_BYTES: Final = 64 * 1024

@@ -17,7 +17,7 @@ from coord.core.cluster_time import (
     Trust,
 )
 from coord.core.ids import NodeName, WallMs
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
 
 UPDATE_MS = 250

@@ -27,6 +27,7 @@ from coord.engine.interface import (
     StateSnapshot,
 )
 from coord.errors import CoordError, Unavailable
+from coord.interfaces import RandomSource
 from coord.node.apply_monitor import ApplyMonitor, PeerProgress, fallen_behind
 from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
@@ -43,7 +44,6 @@ from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
 from coord.node.threads import run_in_thread
 from coord.node.waiters import Waiters
-from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
 from coord.system import start_thread_pool, trim_memory
 from coord.wire.commands import encode_command

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from google.protobuf.message import DecodeError
 
 from coord.core.nodes import Roster
-from coord.ports import Disk
+from coord.interfaces import Disk
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")

@@ -29,12 +29,12 @@ from coord.errors import (
     StorageError,
     error_from_name,
 )
+from coord.interfaces import Clock
 from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
 from coord.node.leader import Leader, LeaderOutput, LeaderPhase
 from coord.node.pending import PendingRequests
-from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command
 from coord.wire.states import decode_state

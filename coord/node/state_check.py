@@ -22,8 +22,8 @@ from coord.core.nodes import Roster
 from coord.core.state import State
 from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import BrokenInvariant, CoordError, StorageError
+from coord.interfaces import Disk
 from coord.node.findings import FatalFindings, find_rollback, is_fatal
-from coord.ports import Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.states import state_digest
 

@@ -1,4 +1,4 @@
-"""The real clock, random source and disk (see `coord.ports`), and other operating system services.
+"""The real clock, random source and disk (see `coord.interfaces`), and other system services.
 
 Only this package reads clocks or system randomness. Code that takes them as arguments can therefore
 also run in the simulator.

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from coord.ports import MemberMs, NodeMs
+from coord.interfaces import MemberMs, NodeMs
 
 
 def _clock_reader(*clocks: str) -> Callable[[], int]:
@@ -67,7 +67,7 @@ class _Elapsed:
 
 
 class SystemClock:
-    """See `ports.Clock`. May be read in any thread."""
+    """See `interfaces.Clock`. May be read in any thread."""
 
     def __init__(
         self, boot_ns: Callable[[], int] = _boot_ns, raw_ns: Callable[[], int] = _raw_ns

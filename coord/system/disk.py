@@ -25,7 +25,7 @@ _fdatasync: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)
 
 
 class SystemDisk:
-    """See `ports.Disk`. Creates the directory if needed.
+    """See `interfaces.Disk`. Creates the directory if needed.
 
     Threads may work on different files concurrently. Files stay open, because opening one costs as
     much as a write.

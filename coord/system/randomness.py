@@ -5,7 +5,7 @@ import secrets
 
 
 class SystemRandomSource:
-    """See `ports.RandomSource`."""
+    """See `interfaces.RandomSource`."""
 
     def fraction(self) -> float:
         return random.random()

@@ -8,7 +8,7 @@ from typing import Any
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.session import STOP_TIMEOUT_MS
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 
 ENDPOINT = "in-memory:1"
 LEASE = timedelta(days=1)

@@ -14,9 +14,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from coord.errors import TooMuch
+from coord.interfaces import Clock
 from coord.limits.http import HttpGuard, HttpGuards
 from coord.limits.scheduler import LoopShare
-from coord.ports import Clock
 from coord.web.errors import error_response
 from coord.web.probes import is_probe
 from coord.web.sender import ResponseSender

@@ -28,7 +28,7 @@ from google.protobuf import json_format
 
 from coord.api.v1 import admin_pb2
 from coord.errors import InvalidArgument, PermissionDenied, Unauthenticated
-from coord.ports import Clock, RandomSource
+from coord.interfaces import Clock, RandomSource
 from coord.web.auth import get_certificate, get_token
 from coord.web.json_api import call_in_task, message_response
 

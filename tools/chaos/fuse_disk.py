@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from struct import Struct
 
-from coord.ports import RandomSource
+from coord.interfaces import RandomSource
 from coord.sim.env.disk import MemoryDisk
 
 REQUEST = Struct("<IIQQ16x")

@@ -27,7 +27,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 
 RPC_TIMEOUT_S = 2.0

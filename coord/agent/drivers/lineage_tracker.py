@@ -19,7 +19,7 @@ from coord.agent.drivers.lineage import (
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.settings import Identity
 from coord.errors import Conflict, CoordError
-from coord.ports import Clock, MemberMs
+from coord.interfaces import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 

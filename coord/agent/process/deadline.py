@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, Self, TypeAlias
 
 from coord.core.pauses import HostOffset
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 Reading: TypeAlias = tuple[int, int]
 """CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, in ns."""

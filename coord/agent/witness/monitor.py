@@ -17,7 +17,7 @@ from coord.agent.process.procfs import open_process
 from coord.agent.witness import registry
 from coord.agent.witness.registry import MonitoredMember
 from coord.errors import Conflict, NotFound, TooMuch, Unavailable
-from coord.ports import RandomSource
+from coord.interfaces import RandomSource
 
 log = logging.getLogger("coord.agent.witness")
 

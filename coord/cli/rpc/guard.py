@@ -8,7 +8,7 @@ from coord.client.transport.binding import Answer, ClusterBinding
 from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
 from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 from coord.wire.identity import is_foreign_error
 
 

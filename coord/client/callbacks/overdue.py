@@ -25,8 +25,8 @@ from coord.client.callbacks.activity import Activity
 from coord.client.callbacks.processes import Process
 from coord.client.callbacks.watchdog import CHECK_MS, end_process, watchdog
 from coord.client.ownership import Ownership
+from coord.interfaces import MemberMs
 from coord.logqueue import sdk_logger
-from coord.ports import MemberMs
 
 log = sdk_logger("coord.client.callbacks")
 

@@ -15,7 +15,7 @@ import socket
 from contextlib import suppress
 from weakref import WeakSet
 
-from coord.ports import RandomSource
+from coord.interfaces import RandomSource
 from coord.system.process import boot_id
 
 NETWORK_NAMESPACE = "/proc/thread-self/ns/net"

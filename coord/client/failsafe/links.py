@@ -18,9 +18,9 @@ from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.transport.channel import OPTIONS, open_channel
 from coord.errors import Unavailable
+from coord.interfaces import RandomSource
 from coord.net.addresses import join_address
 from coord.net.sockets import NOT_LOCAL, bind
-from coord.ports import RandomSource
 
 AnswerPromise: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
 """Handles an authenticated request. Returns why it is refused, or nothing."""

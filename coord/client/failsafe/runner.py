@@ -15,8 +15,8 @@ from coord.client.registration import Registration
 from coord.client.session import Action, LeaseTracker
 from coord.client.transport.stream import StreamFactory
 from coord.errors import Unavailable
+from coord.interfaces import MemberMs
 from coord.logqueue import sdk_logger
-from coord.ports import MemberMs
 
 log = sdk_logger("coord.client")
 

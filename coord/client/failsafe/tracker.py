@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
 from coord.core.leases import expiry_wait_ms, holder_deadline_ms
-from coord.ports import MemberMs, NodeMs
+from coord.interfaces import MemberMs, NodeMs
 
 ROUNDS_PER_LEASE = 10
 """While acknowledgements are late, or a link is not yet known to work."""

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable
 from weakref import WeakValueDictionary
 
+from coord.interfaces import Clock, MemberMs
 from coord.logqueue import sdk_logger
-from coord.ports import Clock, MemberMs
 
 log = sdk_logger("coord.client")
 

@@ -14,7 +14,7 @@ from coord.api.v1 import types_pb2
 from coord.core.identity import ANCESTORS_KEPT, ClusterIdentity, merge_ancestors
 from coord.core.ids import NAME
 from coord.errors import Conflict, InvalidArgument, Unavailable
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 from coord.wire.identity import FOREIGN, naming
 
 CLUSTER_VARIABLE = "COORD_CLUSTER"

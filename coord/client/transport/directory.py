@@ -14,7 +14,7 @@ from coord.client.transport.binding import ClusterBinding, expected_cluster
 from coord.core.identity import ClusterIdentity
 from coord.core.nodes import NODES_MAX
 from coord.errors import InvalidArgument
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+):[0-9]{1,5}")
 _NOT_HOSTS = ("0.0.0.0:", "[::]:", "unix:", "unix-abstract:")

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from coord.client.transport.directory import NodeDirectory
-from coord.ports import RandomSource
+from coord.interfaces import RandomSource
 
 BACKOFF_MS = (100, 300, 500)
 """Backoff after a node's first, second and each further consecutive failure. Short, because a lease

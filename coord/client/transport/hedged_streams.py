@@ -13,7 +13,7 @@ from coord.client.transport.path_search import NEVER_MS, PathSearch
 from coord.client.transport.paths import Paths, StreamPath
 from coord.client.transport.stream import SessionStream, StreamFactory
 from coord.errors import CoordError
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 SLOW_LEASES = 2
 """After a late answer, silence counts as slowness for this many leases, not as a dead path."""

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Sequence
 from coord.client.transport import hedging
 from coord.client.transport.paths import Paths, StreamPath
 from coord.client.transport.stream import SessionStream, StreamFactory
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 OVERLOAD_SHARE = 20
 """If a timer is late by the lease divided by this, the member's own process is the slow part."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from coord.api.v1 import member_pb2
 from coord.client.transport import hedging
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""

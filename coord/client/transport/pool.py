@@ -31,8 +31,8 @@ from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.endpoints import Endpoints
 from coord.client.transport.survey import Metadata, ask_node, survey
 from coord.errors import Conflict, CoordError, OutcomeUnknown, Unauthenticated, Unavailable
+from coord.interfaces import Clock, RandomSource
 from coord.logqueue import sdk_logger
-from coord.ports import Clock, RandomSource
 from coord.wire.identity import is_foreign_error
 
 log = sdk_logger("coord.client")

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from coord.core.ids import NodeName
 from coord.engine.settings import EngineSettings
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 DELAY_WINDOW_S = 30.0
 """A delay affects the backoff for this long."""

@@ -5,7 +5,7 @@ from statistics import median_low
 
 from coord.engine.interface import DiskGrade
 from coord.engine.settings import FREE_INODES_MIN, RECOVERED_FACTOR, EngineSettings
-from coord.ports import Clock, Disk
+from coord.interfaces import Clock, Disk
 
 SPACE_CHECK_S = 1.0
 FULL_SHARE = 16

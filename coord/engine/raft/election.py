@@ -35,7 +35,7 @@ from coord.engine.raft.core import RaftCore
 from coord.engine.raft.membership import Membership
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
 
 

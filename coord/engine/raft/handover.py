@@ -18,7 +18,7 @@ from coord.engine.interface import DiskGrade
 from coord.engine.raft.disk_health import SPACE_CHECK_S, DiskHealth
 from coord.engine.raft.replication import Replicator
 from coord.engine.settings import EngineSettings
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
 
 FASTER = 2

@@ -32,7 +32,7 @@ from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, CoordError
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
 

@@ -26,7 +26,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.stored_log import COMMAND
 from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.errors import BrokenInvariant
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import is_renewal, is_transfer, may_be_overtaken
 

@@ -16,7 +16,7 @@ from coord.core.ids import NodeName
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.progress import Sent
 from coord.engine.settings import EngineSettings
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 
 class SlowLinks:

@@ -37,7 +37,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.engine.stored_log import tail_of
 from coord.errors import BrokenInvariant, TooMuch
-from coord.ports import Clock, Disk
+from coord.interfaces import Clock, Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
 

@@ -28,7 +28,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.engine.stored_log import COMMAND, command_of
 from coord.errors import BrokenInvariant
-from coord.ports import Clock, Disk, RandomSource
+from coord.interfaces import Clock, Disk, RandomSource
 
 VERSION = "0.3.17"
 DIGEST = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"

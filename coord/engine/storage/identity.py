@@ -18,7 +18,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import PREFIX
 from coord.engine.storage.snapshot import NAME as SNAPSHOT
 from coord.errors import StorageError
-from coord.ports import Disk, RandomSource
+from coord.interfaces import Disk, RandomSource
 
 NAME = "identity"
 NEW = "identity.new"

@@ -55,7 +55,7 @@ from coord.engine.storage.segments import (
 )
 from coord.engine.storage.sync_record import SyncRecord, read_record, write_record
 from coord.errors import BrokenInvariant, StorageError
-from coord.ports import Clock, Disk
+from coord.interfaces import Clock, Disk
 
 log = logging.getLogger("coord.engine")
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from coord.errors import StorageError
-from coord.ports import Disk
+from coord.interfaces import Disk
 from coord.wire.states import stored_feature_level
 
 NAME = "snapshot"

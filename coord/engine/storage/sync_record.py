@@ -15,7 +15,7 @@ import struct
 from typing import NamedTuple
 from zlib import crc32
 
-from coord.ports import Disk
+from coord.interfaces import Disk
 
 NAME = "synced"
 

@@ -23,11 +23,11 @@ from google.protobuf.message import DecodeError
 from coord.core.ids import NodeName
 from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
+from coord.interfaces import RandomSource
 from coord.limits.listener import AcceptedConnection, Listener
 from coord.limits.logs import RateLimitedLog
 from coord.net import sockets
 from coord.net.addresses import join_address, split_address
-from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
 from coord.tls.names import identifies_node
 

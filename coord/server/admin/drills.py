@@ -21,8 +21,8 @@ from coord.errors import (
     Rejected,
     after_change,
 )
+from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
-from coord.ports import RandomSource
 from coord.server.admin.switchover import run_switchover
 from coord.wire.api import duration_to_proto, timestamp_to_proto
 

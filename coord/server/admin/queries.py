@@ -17,8 +17,8 @@ from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
+from coord.interfaces import Clock
 from coord.node.interface import Coordinator, MemberFacts
-from coord.ports import Clock
 from coord.server.admin.certificates import certificate_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.drills import recorded_drills

@@ -14,8 +14,8 @@ from coord.core.commands import KeepAppointment
 from coord.core.ids import LogIndex
 from coord.core.schedule import LATE_MS, Appointment, ScheduledAction, due_at_ms, next_due_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
+from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
-from coord.ports import RandomSource
 from coord.server.admin.drills import Drills, format_outcome
 from coord.server.admin.switchover import run_switchover
 

@@ -11,8 +11,8 @@ from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex
 from coord.core.state import FAILSAFE_LEVEL, STOP_PROOF_LEVEL, State
 from coord.errors import Conflict, error_from_name
+from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
-from coord.ports import RandomSource
 from coord.server.rpc.dispatch import AdminCall
 from coord.wire.api import check_text
 

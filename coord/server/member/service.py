@@ -24,10 +24,10 @@ from coord.api.v1 import failsafe_pb2, member_pb2, member_pb2_grpc
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
+from coord.interfaces import Clock, RandomSource
 from coord.limits.logs import RateLimitedLog
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
-from coord.ports import Clock, RandomSource
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
 from coord.server.member.registry import SESSIONS_MAX, StreamRegistry

@@ -29,8 +29,8 @@ from coord.errors import (
     TooMuch,
     rejected_at,
 )
+from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
-from coord.ports import RandomSource
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.member.releases import ReleaseBatcher

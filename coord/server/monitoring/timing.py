@@ -22,8 +22,8 @@ from coord.config.schema import Config, Latencies
 from coord.config.timing import analyze_timing, describe_violation
 from coord.core.ids import NodeName
 from coord.core.leases import PPM, holder_deadline_ms
+from coord.interfaces import Clock
 from coord.node.interface import Coordinator
-from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_to_proto
 

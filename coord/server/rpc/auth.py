@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from coord.config.access import CLIENT_URI, WILDCARD, Access, Role, token_digest
 from coord.errors import PermissionDenied, TooMuch, Unauthenticated, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.server.rpc.context import Context, peer_host
 
 

@@ -8,8 +8,8 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import GroupName
 from coord.core.state import Group, State
+from coord.interfaces import Clock
 from coord.limits.scheduler import WAIT_MAX_S
-from coord.ports import Clock
 from coord.wire.api import group_to_proto
 
 JOIN_WAIT_S: Final = 0.25

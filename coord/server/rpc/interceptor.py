@@ -22,12 +22,12 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import member_pb2
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, TooMuch, Unavailable
+from coord.interfaces import RandomSource
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
-from coord.ports import RandomSource
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (
     CALLER,

@@ -10,8 +10,8 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import Handle, SessionId
+from coord.interfaces import Clock
 from coord.node.interface import Coordinator
-from coord.ports import Clock
 
 RENEWALS_PER_LEASE: Final = 12
 """Four times what members send by default."""

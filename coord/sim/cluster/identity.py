@@ -8,7 +8,7 @@ from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.errors import StorageError
-from coord.ports import Disk, RandomSource
+from coord.interfaces import Disk, RandomSource
 from coord.store.v1 import peer_pb2
 
 CLUSTER = "sim"

@@ -14,9 +14,9 @@ from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import ConfigError, CoordError, StorageError
+from coord.interfaces import NodeMs
 from coord.node.replica import Replica, SnapshotJob
 from coord.node.waiters import Waiters
-from coord.ports import NodeMs
 from coord.sim.cluster.checked_planner import CheckedPlanner
 from coord.sim.cluster.identity import ACTIVE, DAMAGED, SPARE, SimIdentity
 from coord.sim.env.clock import MS, SECOND, MachineClock, World

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from coord.core.pauses import HostOffset
 from coord.host_clock import HostClock, PauseMeter
-from coord.ports import MemberMs, NodeMs
+from coord.interfaces import MemberMs, NodeMs
 
 Call = Callable[[], object]
 
@@ -75,7 +75,7 @@ class World:
 
 
 class MachineClock:
-    """Implements `coord.ports.Clock` for one machine, whose oscillator is off by `rate_ppm`.
+    """Implements `coord.interfaces.Clock` for one machine, whose oscillator is off by `rate_ppm`.
 
     A suspend stops CLOCK_MONOTONIC_RAW and the timers. A pause by the hypervisor also stops
     CLOCK_BOOTTIME, but not the RTC. Slewing changes the rate of CLOCK_BOOTTIME and the timers.

@@ -1,6 +1,6 @@
 """An in-memory disk with power loss, torn writes, I/O errors and bit flips.
 
-It gives the guarantees of `coord.ports.Disk` and no more. After a power loss, unsynced changes
+It gives the guarantees of `coord.interfaces.Disk` and no more. After a power loss, unsynced changes
 survive at random: appended bytes may be missing, truncated or have holes, overwritten bytes may be
 old, new or neither, and each creation, rename or removal is kept or lost independently of the
 others.
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from coord.errors import StorageError
-from coord.ports import RandomSource
+from coord.interfaces import RandomSource
 
 SECTOR_BYTES = 512
 """Disks write whole sectors in any order, so the holes in a torn write have this size."""
@@ -45,7 +45,7 @@ class _NameChange:
 
 
 class MemoryDisk:
-    """Implements `coord.ports.Disk`. Faults are attributes that may be set at any time."""
+    """Implements `coord.interfaces.Disk`. Faults are attributes that may be set at any time."""
 
     def __init__(self, capacity_bytes: int = 1 << 40) -> None:
         self.capacity_bytes = capacity_bytes

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class SimRandomSource:
-    """Implements `coord.ports.RandomSource`, plus helpers for simulations."""
+    """Implements `coord.interfaces.RandomSource`, plus helpers for simulations."""
 
     def __init__(self, seed: str) -> None:
         self._seed = seed

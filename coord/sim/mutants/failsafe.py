@@ -23,7 +23,7 @@ from coord.core.fsm.transaction import Transaction
 from coord.core.ids import GroupName, LogIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.state import Failsafe, Group, Session, State, Successor
-from coord.ports import MemberMs, NodeMs
+from coord.interfaces import MemberMs, NodeMs
 from coord.sim.mutants.base import Mutant
 from coord.sim.patches import Patches
 

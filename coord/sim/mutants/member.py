@@ -7,7 +7,7 @@ from typing import Any
 from coord.client import session
 from coord.client.session import LeaseTracker
 from coord.core import leases
-from coord.ports import MemberMs
+from coord.interfaces import MemberMs
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.witness import SimReporter
 from coord.sim.env.clock import MS, SECOND, MachineClock

@@ -15,7 +15,7 @@ from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
 from coord.daemon.gc_tuning import tune_gc
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 GROUPS, MEMBERS = 1_000, 5
 LEASE_MS = 1_000

@@ -13,7 +13,7 @@ from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

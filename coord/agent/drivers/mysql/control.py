@@ -13,7 +13,7 @@ from coord.agent.drivers.mysql.server import NEVER_MS, Server
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

@@ -32,7 +32,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

@@ -29,7 +29,7 @@ from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_sta
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.errors import StorageError, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 
 log = logging.getLogger("coord.agent")

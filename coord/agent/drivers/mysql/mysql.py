@@ -32,7 +32,7 @@ from coord.agent.drivers.mysql.state import (
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.errors import StorageError, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 
 MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"

@@ -15,7 +15,7 @@ from typing import Final
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 STALL_MS: Final = 1000
 """With `on`, how long commits wait without any acknowledgement."""

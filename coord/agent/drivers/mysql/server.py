@@ -19,8 +19,8 @@ from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
+from coord.interfaces import RandomSource
 from coord.net.addresses import split_address
-from coord.ports import RandomSource
 
 __all__ = ["DIVERGED", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
 

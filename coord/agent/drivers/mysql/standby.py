@@ -20,7 +20,7 @@ from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 

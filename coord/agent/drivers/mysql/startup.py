@@ -10,7 +10,7 @@ from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.server import DIVERGED, EMPTY
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 

@@ -45,7 +45,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

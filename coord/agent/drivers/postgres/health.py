@@ -10,7 +10,7 @@ from coord.agent.drivers.postgres.connections import libpq_message
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.errors import CoordError
-from coord.ports import Clock, NodeMs
+from coord.interfaces import Clock, NodeMs
 from coord.system.process import process_stat
 
 log = logging.getLogger("coord.agent")

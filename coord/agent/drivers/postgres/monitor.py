@@ -14,7 +14,7 @@ from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError
-from coord.ports import Clock
+from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 

@@ -18,7 +18,7 @@ from coord.agent.drivers.postgres.state import ServerState, read_final_state, re
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 

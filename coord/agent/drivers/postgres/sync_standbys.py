@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from coord.agent.drivers.settings import SynchronousMode
-from coord.ports import NodeMs
+from coord.interfaces import NodeMs
 
 RECONNECT_MS: Final = 1000
 """How long a standby may be disconnected, for example to follow a new primary."""
