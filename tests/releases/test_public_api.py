@@ -15,6 +15,8 @@ from tests.support.releases import public_api
 from tests.support.releases.recordings import RELEASES
 from tools.reference.public_api import MODULES
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1"]
 """Never connected to: no member is entered and no client is called."""

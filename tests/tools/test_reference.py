@@ -12,6 +12,8 @@ from coord.web.json_api import JsonApi
 from tools.reference import Outdated, agent_toml, http_api, public_api
 from tools.reference.__main__ import MARKER, update_page
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_new_key_needs_a_description(monkeypatch):
     monkeypatch.setattr(load, "_read_host_clock", lambda table: table.text("sundial"))

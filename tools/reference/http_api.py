@@ -47,7 +47,7 @@ def _render_node(node: Mapping[str, Any]) -> Iterator[str]:
         text = section["text"].strip().replace("{actions}", code_list(ACTIONS))
         yield f"### {section['title']}\n\n{text}\n"
         yield from table(
-            ("methods", "path", "authorization", "response", "statuses"),
+            ("route", "authorization", "response", "statuses"),
             (
                 _node_row(route.split()[1], methods[route], entry)
                 for route, entry in section["routes"].items()
@@ -64,7 +64,8 @@ def _render_node(node: Mapping[str, Any]) -> Iterator[str]:
 def _node_row(path: str, methods: list[str], entry: Mapping[str, Any]) -> tuple[str, ...]:
     needs = ["none" if is_probe(path) else "read", *entry.get("needs", ())]
     statuses = ", ".join(map(str, entry["statuses"]))
-    return code_list(methods), f"`{path}`", ", ".join(needs), entry["response"], statuses
+    route = f"{', '.join(methods)} `{path}`"
+    return route, ", ".join(needs), entry["response"], statuses
 
 
 async def node_routes() -> dict[str, list[str]]:

@@ -16,3 +16,5 @@ html_theme = "furo"
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False
+# Excerpts in search results need a web server, and the site also has to work from a directory.
+html_show_search_summary = False
