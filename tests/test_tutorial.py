@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 PAGE = Path(__file__).parent.parent / "docs/tutorial/first-failover.md"
 TIMEOUT_S = 30
 END = "end of command, status "
