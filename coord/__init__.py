@@ -7,25 +7,8 @@ out, so a failover does not need to reach the failed primary.
     async with coord.Member("payments", "gateway-1") as member:
         if member.is_primary(): ...
 
-The layers. Each imports only those below it; packages joined by | do not import each other.
-
-    cli                                   coordctl
-    sim | testing                         deterministic simulation; helpers for users' tests
-    daemon | agent                        coordd; coord-agent
-    sync                                  the SDK for programs without asyncio
-    server | web | client | fencing       gRPC API; HTTP and DNS; the SDK; term checks at a resource
-    node                                  one node: batches heartbeats, applies the log, replies
-    engine                                Raft, its storage and its transport
-    config | wire                         cluster.toml; conversion between records and protobuf
-    api | store                           generated protobuf code: public API; storage formats
-    limits                                admission control
-    system | logqueue                     clocks, randomness and disks; non-blocking logging
-    core                                  the state machine and the planner, without I/O
-    interfaces                            protocols that `system` and `sim` implement
-    errors                                exception classes
-    compat                                aliases for the public names of earlier releases
-
-Read `core` for the nodes' half of the guarantee, and `client/session.py` for the member's half.
+docs/development/architecture.md shows the layers. Read `core` for the nodes' half of the guarantee,
+and `client/session.py` for the member's half.
 """
 
 from importlib import import_module

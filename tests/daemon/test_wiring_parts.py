@@ -30,7 +30,7 @@ name = "workers"
 slots = 3
 """
 OBSERVED = (
-    *("SyncObjEngine", "Replica", "Credentials", "Authorizer", "OperatorSessions"),
+    *("SyncObjEngine", "Replica", "NodeCredentials", "Authorizer", "OperatorSessions"),
     *("JoinGuard", "SystemDisk"),
 )
 
@@ -61,7 +61,7 @@ class Parts:
     def _observed(self, name, kind):
         def create(*arguments, **options):
             made = self.made[name] = kind(*arguments, **options)
-            if name == "Credentials":
+            if name == "NodeCredentials":
                 made = self.made[name] = Mock(wraps=made, http_context="for pages")
                 made.peer_contexts.return_value = "for peers"
             return made
@@ -122,7 +122,7 @@ async def test_each_port_gets_its_address_credentials_and_limit_and_is_closed(pa
         assert parts.server.drain.await_count == 2
     coordinator, made, bindings = node.coordinator, parts.made, node.bindings
     credentials, authorizer, serve = (
-        made["Credentials"],
+        made["NodeCredentials"],
         made["Authorizer"],
         parts.server.dispatcher,
     )
@@ -191,8 +191,8 @@ async def test_a_reload_and_the_report_reach_every_part(parts, file):
     async with await wiring.start_node(config, "n1", load_config=load, file=file) as node:
         node.reload()
         report = node.coordinator.report()
-    credentials = parts.made["Credentials"]
-    parts.Credentials.assert_called_once_with(config, "n1", parts.made["Authorizer"], load)
+    credentials = parts.made["NodeCredentials"]
+    parts.NodeCredentials.assert_called_once_with(config, "n1", parts.made["Authorizer"], load)
     assert (credentials.reload.call_count, parts.monitor.reloaded.call_count) == (1, bool(file))
     assert [one.args for one in parts.ConfigMonitor.call_args_list] == [
         (file, node.coordinator)
