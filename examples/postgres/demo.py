@@ -6,12 +6,14 @@ table shows the write downtime of each step, and any lost commits.
 
 import argparse
 import asyncio
+import os
 import sys
 import time
 
+from coord.agent.drivers.postgres.binaries import find_programs
 from coord.daemon.local import LOOPBACK
 from tools.harness.group import PASSWORD
-from tools.harness.haproxy import haproxy
+from tools.harness.haproxy import HAPROXY, haproxy
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient
 
@@ -68,6 +70,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="./examples/postgres/run", description=__doc__)
     parser.add_argument("--keep", action="store_true", help="leave everything running at the end")
     args = parser.parse_args()
+    if find_programs() is None or not os.path.exists(HAPROXY):
+        sys.exit("this example needs PostgreSQL and HAProxy: apt-get install postgresql haproxy")
     try:
         passed = asyncio.run(run_demo(keep=args.keep))
     except KeyboardInterrupt:
