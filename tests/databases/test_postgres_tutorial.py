@@ -10,6 +10,8 @@ import pytest
 
 from tools.harness.databases import wait_for
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -19,6 +19,8 @@ import pytest
 
 from tools.harness.databases import wait_for
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 BIN = Path(sys.executable).parent
 NODES = ("n1", "n2", "n3")
@@ -132,7 +134,7 @@ def follow_guide(machines, hosts):
     on_node, on_workstation, on_host, check = blocks(guide, "sh")
     written = files(guide)
 
-    added = written.pop("cluster.toml")
+    added = written.pop("cluster.toml") + 'lease = "10s"\n'  # For a busy machine.
     machines.write("cluster.toml", (cluster.dir / "cluster.toml").read_text() + added)
     for name in NODES:
         machines.run(name, on_node.replace("n1", name))
