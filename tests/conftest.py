@@ -1,8 +1,8 @@
 """The option --fast, and the markers that it selects by.
 
 `needs` is explained in tests/support/requirements.py. `slow` marks a test that starts nodes, agents
-or servers as processes, takes more than about half a second, or uses a package that the extra
-`test` lacks.
+or servers as processes, takes more than about a third of a second (a second for all its
+parameters), or uses a package that the extra `test` lacks.
 """
 
 import re

@@ -91,6 +91,7 @@ def problems_in(text):
             yield f"there is no {page}"
 
 
+@pytest.mark.slow
 def test_recommended_commands_and_pages_exist():
     problems = [f"{file.name}: {p}" for file, text in messages() for p in problems_in(text)]
     assert not problems, "\n".join(problems)

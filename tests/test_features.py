@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import click
+import pytest
 
 import coord
 from coord.cli.main import cli
@@ -91,6 +92,7 @@ async def run_commands(commands: list[str], endpoints: list[str]) -> list[str]:
     return [json.loads(line) for line in printed.splitlines()]
 
 
+@pytest.mark.slow
 async def test_walkthrough_matches_the_real_output(tmp_path: Path) -> None:
     """To regenerate: REWRITE_GOLDEN=1 scripts/test tests/test_features.py"""
     page = PAGE.read_text()

@@ -71,6 +71,7 @@ def _values(field: FieldDescriptor) -> st.SearchStrategy[Any]:
 # ---- configuration ----
 
 
+@pytest.mark.slow
 @fuzz_settings
 @given(st.text(max_size=200))
 def test_any_text_is_a_configuration_or_refused(text: str) -> None:
@@ -119,6 +120,7 @@ def framed(message: bytes) -> bytes:
 ENVELOPES = messages(peer_pb2.Envelope.DESCRIPTOR).map(lambda one: framed(one.SerializeToString()))
 
 
+@pytest.mark.slow
 @fuzz_settings
 @given(st.lists(st.binary(max_size=50) | ENVELOPES, max_size=5), st.integers(1, 9))
 def test_bytes_before_a_handshake_are_not_delivered_and_are_bounded(
@@ -198,6 +200,7 @@ REQUESTS = st.sampled_from(RPCS).flatmap(
 )
 
 
+@pytest.mark.slow
 def test_no_request_causes_an_internal_error(
     client: FuzzClient, caplog: pytest.LogCaptureFixture
 ) -> None:

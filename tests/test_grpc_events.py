@@ -53,6 +53,7 @@ async def count_iterations():
     return iterations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_replies_on_many_streams_take_few_iterations(loop):
     # In a new process, because the loops of earlier tests may still read gRPC's socket.

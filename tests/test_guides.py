@@ -16,6 +16,8 @@ import pytest
 
 from coord.daemon.local import LocalCluster
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent
 TIMEOUT_S = 100
 

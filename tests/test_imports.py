@@ -11,6 +11,8 @@ from pathlib import Path
 import grimp
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("package", ["coord", "tools"])
 def test_there_is_no_import_cycle(package):

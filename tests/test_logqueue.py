@@ -12,6 +12,8 @@ import pytest
 
 from tests.support.processes import fill
 
+pytestmark = pytest.mark.slow
+
 LINES = 5000
 NODE = f"""
 import logging, os, sys

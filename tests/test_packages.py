@@ -15,6 +15,8 @@ from packaging.version import Version
 
 from coord.config import load
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent
 DEPLOY = ROOT / "deploy"
 UNITS = ["coordd@.service", "coord-agent@.service"]

@@ -48,6 +48,7 @@ def test_every_package_has_a_docstring() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_generated_code_matches_the_proto_files() -> None:
     subprocess.run(
         [ROOT / "scripts/gen_protos", "--check"],
@@ -56,6 +57,7 @@ def test_generated_code_matches_the_proto_files() -> None:
     )
 
 
+@pytest.mark.slow
 def test_no_file_contains_a_local_path_or_a_private_key() -> None:
     found = [
         f"{name(path)}:{number}: {line.strip()}"
@@ -87,6 +89,7 @@ def test_the_commands_in_the_readme_exist() -> None:
             assert command in programs, f"README names {command}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", ["demo", "test", "check", "bench", "gen_protos", "../.ci/run"])
 def test_scripts_are_executable_and_parse(script: str) -> None:
     path = ROOT / "scripts" / script

@@ -116,6 +116,7 @@ def test_syncing_a_file_that_is_not_there_is_an_error(tmp_path: Path) -> None:
         SystemDisk(tmp_path).sync("nothing")
 
 
+@pytest.mark.slow
 def test_a_directory_in_use_names_the_process_that_has_it(tmp_path: Path) -> None:
     holder = subprocess.Popen(
         [
@@ -194,6 +195,7 @@ def test_an_atomic_write_sets_the_owner(tmp_path):
     assert (found.st_uid, found.st_gid) == (12, 34)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 def test_a_program_name_cannot_shift_the_fields_of_a_process(tmp_path):
     (program := tmp_path / "a) Z 1 (b").symlink_to("/bin/sh")

@@ -16,6 +16,8 @@ from tests.support.agent.guardian import SLOW_TO_STOP
 from tests.support.processes import children
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import Incarnation
@@ -93,6 +94,7 @@ async def wait_for_promise(primary):
     await eventually(extended)
 
 
+@pytest.mark.slow
 async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, is_alive):
     async with outage(tmp_path) as (cluster, agents):
         primary, standby = agents.running

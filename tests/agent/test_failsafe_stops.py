@@ -87,6 +87,7 @@ async def coordctl(cluster, folder, *words):
     return log.read_text()
 
 
+@pytest.mark.slow
 async def test_the_clean_stop_of_a_standbys_agent_during_an_outage_outlasts_a_reboot(
     tmp_path, reboot
 ):
@@ -103,6 +104,7 @@ async def test_the_clean_stop_of_a_standbys_agent_during_an_outage_outlasts_a_re
             await eventually(rebooted.is_primary)
 
 
+@pytest.mark.slow
 async def test_a_copy_of_a_running_members_state_file_proves_nothing(tmp_path, reboot):
     file, copy = tmp_path / "a.json", tmp_path / "copy.json"
     async with running(tmp_path) as (cluster, _):
@@ -126,6 +128,7 @@ async def test_a_copy_of_a_running_members_state_file_proves_nothing(tmp_path, r
                 await eventually(clone.is_primary)
 
 
+@pytest.mark.slow
 async def test_a_primary_that_has_stepped_down_in_an_outage_can_prove_it_after_a_power_loss(
     tmp_path, reboot
 ):
@@ -145,6 +148,7 @@ async def test_a_primary_that_has_stepped_down_in_an_outage_can_prove_it_after_a
             await eventually(rebooted.is_primary)
 
 
+@pytest.mark.slow
 async def test_a_member_that_is_closed_at_exit_records_its_stop(tmp_path, reboot):
     file = tmp_path / "a.json"
     async with running(tmp_path) as (cluster, _):
@@ -188,6 +192,7 @@ def test_a_member_that_keeps_crashing_leaves_room_for_the_reports_of_others(tmp_
     assert crashes[0] in pending.read(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_witness_reports_a_death_after_the_outage_and_its_own_restart(
     tmp_path, monkeypatch
 ):
@@ -218,6 +223,7 @@ async def test_a_witness_reports_a_death_after_the_outage_and_its_own_restart(
         await eventually(lambda: not pending.read(witness.folder / "state"))
 
 
+@pytest.mark.slow
 async def test_a_deleted_groups_name_is_freed_on_request(tmp_path):
     async with running(tmp_path) as (cluster, _), member(cluster, "a") as primary:
         await primary.until_primary()

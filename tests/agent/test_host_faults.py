@@ -14,6 +14,8 @@ from tests.support.agent.group import WRITER
 from tests.support.processes import fill
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 IGNORES_TERM = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)" + WRITER
 

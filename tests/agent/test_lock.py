@@ -14,6 +14,8 @@ from tests.support.agent.group import LONG, SHORT, TIMEOUT_S
 from tests.support.agent.guardian import SLOW_TO_STOP
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
 STUBBORN = "trap '' TERM; setsid sleep 1000 & echo $$ $! $PPID; wait"
 """Ignores SIGTERM, as does its daemon. Prints its own pid, the daemon's and the guardian's."""

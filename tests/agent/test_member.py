@@ -5,6 +5,8 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import pytest
+
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
@@ -15,6 +17,8 @@ from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 
 class FakeDriver(HookDriver, DatabaseDriver):

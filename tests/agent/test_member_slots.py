@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from coord.agent.config.load import load
 from coord.agent.member import ManagedMember
 from coord.agent.registry import create_driver
@@ -9,6 +11,8 @@ from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tests.support.agent.guardian import guarded
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path, cluster):

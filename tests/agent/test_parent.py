@@ -14,6 +14,8 @@ from coord.agent.parent import AgentProcess, Parent
 from tests.support.processes import kill, kill_with_spare
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 

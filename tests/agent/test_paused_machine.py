@@ -14,7 +14,7 @@ from coord.daemon.local import spawn
 from tests.support.agent.group import WRITER
 from tools.polling import eventually
 
-pytestmark = pytest.mark.needs("namespaces")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces")]
 
 MOUNT_RTC = """
 mount -t tmpfs none /sys/class && mkdir -p /sys/class/rtc/rtc0 &&

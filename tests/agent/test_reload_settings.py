@@ -3,6 +3,7 @@
 import asyncio
 import sys
 
+import pytest
 from click.testing import CliRunner
 
 from coord.agent.cli import agent
@@ -25,6 +26,7 @@ def test_a_setting_is_pending_until_the_session_or_the_program_starts_again():
     assert third.describe() == ""
 
 
+@pytest.mark.slow
 async def test_reload_names_the_keys_that_need_a_restart(agent_group, tmp_path):
     async with agent_group() as group:
         running = await group.agent("a", "", sys.executable, "-c", "import time; time.sleep(600)")

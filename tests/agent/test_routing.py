@@ -67,6 +67,7 @@ def test_adding_and_deleting_the_virtual_ip_is_idempotent() -> None:
     assert result.split() == ["1", "1", "0", "0"]
 
 
+@pytest.mark.slow
 def test_the_virtual_ip_script_prints_its_usage() -> None:
     wrong = subprocess.run(
         (DEPLOY / "virtual-ip", "move", "a", "b"), capture_output=True, text=True

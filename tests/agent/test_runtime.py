@@ -7,11 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import grpc.aio
+import pytest
 from click.testing import CliRunner
 
 from coord.agent.cli import agent
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 MEMBER = """
 [[member]]

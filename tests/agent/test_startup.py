@@ -36,6 +36,7 @@ def test_a_missing_file_is_retried_only_after_a_first_run_and_without_other_erro
     assert error_of(tmp_path, settings + "colour = 1\n") is ConfigError
 
 
+@pytest.mark.slow
 async def test_exit_codes_for_files_that_are_not_there_yet(agent_group):
     async with agent_group() as agents:
         first = await agents.agent("a", "")

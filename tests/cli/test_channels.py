@@ -3,9 +3,12 @@
 from contextlib import aclosing
 
 import grpc
+import pytest
 
 from coord.cli.rpc import channels
 from tests.support.slow_proxy import slow_proxy
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_node_whose_handshake_is_slow_is_reachable():

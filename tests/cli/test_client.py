@@ -66,6 +66,7 @@ def test_one_reachable_node_is_enough(coordctl, node) -> None:
     assert coordctl("status", "-e", f"{UNREACHABLE},{node.endpoint}").exit_code == 0
 
 
+@pytest.mark.slow
 def test_silent_node_does_not_delay_the_request(coordctl, node) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = f"127.0.0.1:{silent.getsockname()[1]},{node.endpoint}"
@@ -117,6 +118,7 @@ def test_lost_response_to_a_read_is_only_unavailable(coordctl, node) -> None:
     assert coordctl("pause", "payments", "--dry-run", "--timeout", "300ms").exit_code == 4
 
 
+@pytest.mark.slow
 def test_hung_node_is_skipped(coordctl, node, second_node) -> None:
     hung = threading.Event()
     try:
@@ -160,6 +162,7 @@ def test_unimplemented_rpc_is_treated_as_unavailable() -> None:
     assert "upgrade every node" in received.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("second", "code"),
     [
@@ -194,6 +197,7 @@ def test_old_nodes_and_reset_streams_leave_the_outcome_unknown(coordctl, node, r
     assert "nothing was changed" not in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("args", ["member drain payments a", "node transfer-leader"])
 def test_a_failure_while_waiting_for_the_effect_does_not_deny_the_change(
     coordctl, node, args

@@ -28,6 +28,7 @@ def test_unreachable_cluster_yields_no_completions(node) -> None:
     assert complete(node, "switchover pay", endpoint="127.0.0.1:1") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_each_shell_gets_its_script(coordctl, shell) -> None:
     assert "_COORDCTL_COMPLETE" in coordctl("completion", shell).stdout

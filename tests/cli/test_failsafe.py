@@ -69,6 +69,7 @@ def test_config_check_states_what_the_mode_adds_to_a_failover(coordctl, tmp_path
     assert ("In failsafe mode (payments)," in result.stdout) == (limit != "off")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "refusal", [Conflict("upgrade all nodes", needed_level=7), grpc.StatusCode.UNIMPLEMENTED]
 )

@@ -33,6 +33,7 @@ def test_a_bad_command_is_rejected_without_a_request(coordctl, node, command, co
     assert message in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "code", "message"),
     [

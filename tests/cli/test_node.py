@@ -1,5 +1,7 @@
 """`node transfer-leader` succeeds only once another node is the leader."""
 
+import pytest
+
 from coord.api.v1 import admin_pb2, types_pb2
 
 
@@ -10,6 +12,7 @@ def led_by(leader, kind=admin_pb2.GetStatusResponse):
     return response
 
 
+@pytest.mark.slow
 def test_transfer_waits_for_the_new_leader(coordctl, node) -> None:
     node.responses["TransferLeadership"] = led_by("n1", admin_pb2.TransferLeadershipResponse)
     node.responses["GetStatus"] = [led_by("n1"), led_by(""), led_by("n3")]

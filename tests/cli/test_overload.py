@@ -1,11 +1,14 @@
 """coordctl retries when a node answers RESOURCE_EXHAUSTED."""
 
+import pytest
+
 from coord.api.v1 import discovery_pb2
 from coord.errors import NotFound, TooMuch
 
 OVERLOADED = TooMuch("this node is overloaded")
 
 
+@pytest.mark.slow
 def test_a_change_is_retried_with_the_same_request_id(coordctl, node):
     node.responses["Pause"] = [OVERLOADED, OVERLOADED, None]
     assert coordctl("pause", "payments").exit_code == 0

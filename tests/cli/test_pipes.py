@@ -9,6 +9,8 @@ import pytest
 
 from coord.api.v1 import discovery_pb2
 
+pytestmark = pytest.mark.slow
+
 COORDCTL = [sys.executable, "-c", "from coord.cli.main import main; main()"]
 
 

@@ -67,6 +67,7 @@ def long_names(node):
     return node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "values"),
     [
@@ -84,6 +85,7 @@ def test_output_fits_80_columns(long_names, command, values):
     assert [value for value in values if value not in shown] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("env", [{"NO_COLOR": "1"}, {"TERM": "dumb"}])
 def test_narrow_terminal_without_colour(node, env):
     shown = run_on_terminal(node, "status", columns=50, **env)
@@ -91,18 +93,21 @@ def test_narrow_terminal_without_colour(node, env):
     assert "\x1b" not in shown
 
 
+@pytest.mark.slow
 def test_token_fits_and_is_valid_toml(node):
     shown = run_on_terminal(node, "token", "bob", "--role", "viewer")
     assert widest(shown) <= 80
     assert tomllib.loads(shown[shown.index("[[access]]") :])["access"][0]["name"] == "bob"
 
 
+@pytest.mark.slow
 def test_json_is_not_wrapped(long_names, coordctl):
     shown = run_on_terminal(long_names, "history", "-o", "json", columns=40)
     assert shown == coordctl("history", "-o", "json").stdout
     assert json.loads(shown)["transitions"]
 
 
+@pytest.mark.slow
 def test_command_in_an_error_can_be_pasted_into_a_shell(node):
     command = ["coordctl", "failover", "payments", "--to", POD, "--reason", "host b is off; gone"]
     node.responses["Resume"] = Conflict("no standby is eligible " * 9, next=shlex.join(command))
@@ -113,6 +118,7 @@ def test_command_in_an_error_can_be_pasted_into_a_shell(node):
     assert words.splitlines() == command
 
 
+@pytest.mark.slow
 def test_piped_output_does_not_load_rich(node):
     code = "from coord.cli.main import cli; import sys; cli(standalone_mode=False)"
     code += "; sys.exit('rich' in sys.modules)"

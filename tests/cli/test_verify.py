@@ -116,6 +116,7 @@ def test_wait_covers_a_node_that_does_not_listen_yet(coordctl, closed_port, monk
     assert result.stderr.count("Waiting") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--wait", "500ms")])
 def test_a_node_that_never_listens_is_an_error(coordctl, closed_port, options) -> None:
     result = coordctl("verify", "-e", f"127.0.0.1:{closed_port.getsockname()[1]}", *options)

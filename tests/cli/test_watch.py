@@ -8,6 +8,7 @@ import sys
 import threading
 
 import grpc
+import pytest
 from google.protobuf import json_format
 
 from coord.api.v1 import discovery_pb2
@@ -135,6 +136,7 @@ def test_unreachable_cluster_at_start_is_an_error(coordctl) -> None:
     assert coordctl("watch", "-e", "127.0.0.1:1").exit_code == 4
 
 
+@pytest.mark.slow
 def test_ctrl_c_exits_cleanly(node) -> None:
     done = threading.Event()
     node.responses["Watch"] = [

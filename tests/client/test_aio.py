@@ -74,6 +74,7 @@ async def test_leaving_stops_the_work_and_hands_over_before_the_lease_ends() -> 
         assert (await standby.until_primary()).term == 3
 
 
+@pytest.mark.slow
 async def test_joining_with_an_id_that_is_live_elsewhere_raises() -> None:
     async with FakeCluster() as cluster, Recorder().member(cluster):
         with pytest.raises(AlreadyExists, match="'a' is live elsewhere"):
@@ -131,6 +132,7 @@ class SlowCluster(FakeCluster):
         )
 
 
+@pytest.mark.slow
 async def test_the_open_timeout_doubles_for_slow_nodes(monkeypatch) -> None:
     monkeypatch.setattr("coord.client.joining.OPEN_TIMEOUT_MS", 100)
     async with SlowCluster() as cluster, Recorder().member(cluster):
@@ -148,6 +150,7 @@ async def test_the_primary_survives_the_loss_of_its_node() -> None:
         assert recorder.events == [("promoted", 1)]
 
 
+@pytest.mark.slow
 async def test_the_primary_survives_a_leaderless_period() -> None:
     recorder = Recorder()
     async with FakeCluster() as cluster, recorder.member(cluster) as member:
@@ -162,6 +165,7 @@ async def test_the_primary_survives_a_leaderless_period() -> None:
         assert recorder.events == [("promoted", 1)]
 
 
+@pytest.mark.slow
 async def test_an_unresponsive_node_is_replaced_before_the_lease_is_at_risk() -> None:
     recorder, warned = Recorder(), []
     async with (
@@ -191,6 +195,7 @@ async def test_a_member_follows_a_redirect() -> None:
 # ---- demotion ----
 
 
+@pytest.mark.slow
 async def test_a_partitioned_primary_steps_down_and_rejoins() -> None:
     recorder, warned = Recorder(), []
     async with (
@@ -234,6 +239,7 @@ async def test_a_slot_is_released_when_the_work_has_stopped_and_not_before() -> 
         await until(lambda: cluster.count("released"))
 
 
+@pytest.mark.slow
 async def test_a_member_that_cannot_start_its_work_steps_down() -> None:
     async def fail(grant: coord.Grant) -> None:
         raise RuntimeError("the disk is full")
@@ -332,6 +338,7 @@ async def crash(member: coord.Member) -> None:
     await member._runner.close()
 
 
+@pytest.mark.slow
 async def test_with_its_state_file_a_restarted_member_waits_for_its_own_lease(
     tmp_path: Path,
 ) -> None:

@@ -3,9 +3,13 @@
 import logging
 import threading
 
+import pytest
+
 import coord
 from coord.daemon.local import LocalCluster
 from coord.logqueue import sdk_queue
+
+pytestmark = pytest.mark.slow
 
 
 class Blocked(logging.Handler):

@@ -62,6 +62,7 @@ async def test_a_member_survives_any_exception_in_any_callback(kind, error, capl
             )
 
 
+@pytest.mark.slow
 async def test_a_failing_at_risk_callback_does_not_prevent_the_demotion():
     warnings, demotions = [], []
     on_at_risk = raising("function", UnusualError, warnings)
@@ -76,6 +77,7 @@ async def test_a_failing_at_risk_callback_does_not_prevent_the_demotion():
         cluster.leaderless = False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["function", "coroutine"])
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt])
 @pytest.mark.parametrize("callback", ["on_promote", "on_demote"])
@@ -91,6 +93,7 @@ def test_an_exit_request_ends_the_program_and_its_session(threaded_cluster, call
     assert threaded_cluster.count("close") or not threaded_cluster.owners
 
 
+@pytest.mark.slow
 async def test_failed_promotions_back_off_and_are_reported():
     loop, times = asyncio.get_running_loop(), []
 
@@ -217,6 +220,7 @@ async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog
         assert len(calls) == 2
 
 
+@pytest.mark.slow
 async def test_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
     demotions = []
 
@@ -283,6 +287,7 @@ async def test_a_client_can_be_started_and_closed():
         await client.close()
 
 
+@pytest.mark.slow
 async def test_demotions_that_queue_behind_each_other_do_not_end_the_process(monkeypatch):
     """As in coord.sync, the callbacks run one at a time and cannot be cancelled."""
     monkeypatch.setattr(overdue, "CANCEL_TIMEOUT_MS", 400)

@@ -134,6 +134,7 @@ async def relay_frames(
         await replying
 
 
+@pytest.mark.slow
 async def test_heartbeats_are_not_followed_by_pings() -> None:
     """By default gRPC pings after each reply, which costs as much as the heartbeat."""
     seen: Counter[int] = Counter()
@@ -175,6 +176,7 @@ def test_an_https_endpoint_is_never_used_without_tls() -> None:
         coord.Client("https://n1:7101", token="secret")
 
 
+@pytest.mark.slow
 async def test_a_slow_tls_handshake_succeeds(tmp_path):
     ca = certs.create_authority(tmp_path)
     cert, key = certs.issue(tmp_path, "n1", hosts=["127.0.0.1"])

@@ -54,6 +54,7 @@ async def token_node(token):
         yield f"127.0.0.1:{env.server.port}", authorizer
 
 
+@pytest.mark.slow
 async def test_members_and_clients_reconnect_with_a_new_ca_and_certificate(tmp_path):
     node = node_with_group()
     tls, credentials = issue_all(tmp_path / "certs")
@@ -132,6 +133,7 @@ async def test_an_unfinished_renewal_keeps_the_previous_files(tmp_path):
     assert credentials.channel_credentials is not before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["file", "function"])
 async def test_a_replaced_token_is_used_without_a_failed_call(tmp_path, source):
     file = tmp_path / "token"

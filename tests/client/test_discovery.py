@@ -73,6 +73,7 @@ async def test_it_retries_until_a_node_replies() -> None:
             assert await client.primary("payments") is None
 
 
+@pytest.mark.slow
 async def test_without_a_majority_it_reports_each_nodes_error() -> None:
     async with (
         FakeCluster() as cluster,

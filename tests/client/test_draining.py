@@ -137,6 +137,7 @@ async def child_of_a_terminated_shell(job):
         job.child.terminate()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("start", "run"),
     [
@@ -244,6 +245,7 @@ async def test_what_is_meant_to_outlive_the_term_does_not_delay_the_release(job)
     assert [task.cancel() for task in tasks] == [True, True]
 
 
+@pytest.mark.slow
 async def test_the_work_does_not_start_again_beside_its_own_job(job):
     starts = []
 
@@ -265,6 +267,7 @@ async def test_the_work_does_not_start_again_beside_its_own_job(job):
         await until(lambda: starts == [1, 1])
 
 
+@pytest.mark.slow
 def test_a_thread_of_blocking_work_is_waited_for_and_may_close_the_member(threaded_cluster, job):
     def close_and_go_on():
         member.close()
@@ -312,6 +315,7 @@ async def test_a_test_of_the_work_may_mock_what_the_sdk_wraps():
     popen.assert_called_once_with(["report"])
 
 
+@pytest.mark.slow
 async def test_close_waits_for_the_release_timeout_that_the_group_has_now(job, monkeypatch):
     monkeypatch.setattr("coord.client.session.STOP_TIMEOUT_MS", 1)
     async with working(lambda _: to_thread(job)) as (cluster, member):
@@ -329,6 +333,7 @@ async def test_close_waits_for_the_release_timeout_that_the_group_has_now(job, m
         job.end()
 
 
+@pytest.mark.slow
 def test_a_node_reports_the_release_timeout_and_its_changes():
     settings = '[[group]]\nname = "payments"\nrelease_timeout = "45s"\n'
     with (

@@ -12,6 +12,8 @@ from coord.client.session import LeaseTracker, SendHeartbeat
 from tests.support.client.failsafe import OWN, TERM, VIEW, B
 from tests.support.client.trackers import S1
 
+pytestmark = pytest.mark.slow
+
 
 def run(lease_ms, round_trip_ms, margin_ms):
     """Returns whether the link passed its test, and whether the work outlasted an outage."""

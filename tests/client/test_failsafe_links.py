@@ -84,6 +84,7 @@ def test_only_one_process_at_a_time_has_an_incarnation(tmp_path):
     assert len({first.name, clone.name, other.name}) == 3
 
 
+@pytest.mark.slow
 def test_a_forked_child_does_not_keep_the_incarnation(tmp_path):
     program = [sys.executable, "-c", FORK, tmp_path]
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
@@ -202,6 +203,7 @@ async def test_a_member_that_has_moved_to_a_restored_cluster_promises_nothing_mo
         assert standby.ask(50) == "its cluster was restored"
 
 
+@pytest.mark.slow
 def test_members_of_other_groups_do_not_import_what_the_mode_needs():
     program = "import sys, coord; coord.Member; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()

@@ -39,6 +39,7 @@ def test_the_lease_is_renewed_while_the_slots_are_promoted(promote_ms):
     assert all(tracker.is_primary(slot, now) for slot in OWNED)
 
 
+@pytest.mark.slow
 def test_most_releases_are_repeated_only_once_a_node_answers():
     def releases(actions):
         return sum(isinstance(one, SendReleased) for one in actions)

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 import coord
 from coord.client.releases import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
@@ -41,6 +43,7 @@ def test_slots_that_are_requested_one_by_one_are_released_once_each() -> None:
     assert not tracker.authority.terms
 
 
+@pytest.mark.slow
 async def test_releases_are_batched_and_do_not_overflow_the_stream() -> None:
     """One message per slot would fill the stream's queue and drop the stream, again and again."""
     async with (

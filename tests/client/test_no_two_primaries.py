@@ -30,6 +30,8 @@ from coord.client.session import (
 )
 from coord.core.leases import expiry_wait_ms
 
+pytestmark = pytest.mark.slow
+
 LEASE_MS = 3000
 DRIFT_PPM = 10_000
 RATES = (0.99, 0.995, 1.0, 1.005, 1.01)

@@ -107,6 +107,7 @@ async def test_an_idle_client_follows_changes(start, monkeypatch):
         await eventually(lambda: second.address in client._pool.endpoints)
 
 
+@pytest.mark.slow
 async def test_another_cluster_at_a_learned_address_is_not_joined(start):
     own, foreign = await start("n1"), await start("n2", "other")
     await announce(own, foreign)
@@ -123,6 +124,7 @@ async def test_another_cluster_at_a_learned_address_is_not_joined(start):
         assert not foreign.node.state.sessions
 
 
+@pytest.mark.slow
 async def test_a_client_without_discovery_stays_on_its_endpoints(start):
     first, second = await start("n1"), await start("n2")
     await announce(first, second)
@@ -133,6 +135,7 @@ async def test_a_client_without_discovery_stays_on_its_endpoints(start):
             await client.primary("g")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["no majority", "silence"])
 async def test_a_watch_leaves_a_node_that_misses_changes(start, monkeypatch, fault):
     monkeypatch.setattr(watch, "ISOLATED_MS", 250)
@@ -163,6 +166,7 @@ async def test_progress_messages_go_only_to_watchers_that_ask(start, monkeypatch
     assert [group.name for group in (await plain.read()).groups] == ["later"]
 
 
+@pytest.mark.slow
 async def test_only_grpc_proxy_diverts_connections(start, silent, monkeypatch):
     env = await start("n1")
     for name in ("no_proxy", "no_grpc_proxy", "grpc_proxy"):
@@ -177,6 +181,7 @@ async def test_only_grpc_proxy_diverts_connections(start, silent, monkeypatch):
             await client.primary("g")
 
 
+@pytest.mark.slow
 async def test_a_failed_lookup_is_reported_as_dns():
     class NoSuchName(asyncio.DatagramProtocol):
         def connection_made(self, transport):
@@ -211,6 +216,7 @@ async def test_a_witness_reports_through_a_learned_node(start):
         await reporter.close()
 
 
+@pytest.mark.slow
 async def test_a_hung_node_does_not_use_up_the_timeout_of_a_first_call(start, silent, monkeypatch):
     env, ask = await start("n1"), pool.ChannelPool._ask
 

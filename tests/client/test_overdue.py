@@ -11,6 +11,8 @@ from coord.client.callbacks import processes
 from tests.support.client.programs import Programs
 from tools.polling import wait_for
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
 import asyncio, contextlib, multiprocessing, os, signal, subprocess, sys, threading, time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor

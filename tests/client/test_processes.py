@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.client.programs import Programs
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def programs(threaded_cluster, tmp_path):

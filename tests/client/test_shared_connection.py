@@ -11,6 +11,8 @@ from coord.system import SystemRandomSource
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"m{number}" for number in range(20)]
 
 

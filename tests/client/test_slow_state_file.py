@@ -4,8 +4,12 @@ import asyncio
 import threading
 from pathlib import Path
 
+import pytest
+
 import coord
 from coord.daemon.local import LocalCluster
+
+pytestmark = pytest.mark.slow
 
 
 async def test_the_event_loop_runs_while_the_state_file_is_read(tmp_path, monkeypatch):

@@ -35,6 +35,7 @@ def test_a_member_serves_and_leaves_without_asyncio(threaded_cluster: FakeCluste
     assert not first.is_primary()
 
 
+@pytest.mark.slow
 def test_callbacks_may_block(threaded_cluster: FakeCluster) -> None:
     """Heartbeats go on meanwhile, in another thread."""
     sent = []
@@ -52,6 +53,7 @@ def test_callbacks_may_block(threaded_cluster: FakeCluster) -> None:
     assert "callbacks" in sent[0]
 
 
+@pytest.mark.slow
 def test_errors_come_to_the_caller(threaded_cluster: FakeCluster) -> None:
     with member(threaded_cluster):
         with pytest.raises(AlreadyExists), member(threaded_cluster):
@@ -60,6 +62,7 @@ def test_errors_come_to_the_caller(threaded_cluster: FakeCluster) -> None:
             standby.until_primary(timeout_ms=50)
 
 
+@pytest.mark.slow
 def test_when_the_background_thread_is_stuck_the_deadline_still_ends_authority(
     threaded_cluster: FakeCluster,
 ) -> None:
@@ -76,6 +79,7 @@ def test_when_the_background_thread_is_stuck_the_deadline_still_ends_authority(
         released.set()
 
 
+@pytest.mark.slow
 def test_a_forked_child_is_never_primary(threaded_cluster: FakeCluster) -> None:
     with member(threaded_cluster) as first:
         first.until_primary()

@@ -54,6 +54,7 @@ async def test_a_switchover_waits_for_the_work_which_restarts_on_promotion():
         assert await running is None
 
 
+@pytest.mark.slow
 async def test_the_work_stops_before_the_lease_ends_and_resumes_if_it_is_renewed():
     job = Job()
     async with FakeCluster(nodes=1, lease_ms=3000) as cluster, member_of(cluster) as member:
@@ -67,6 +68,7 @@ async def test_the_work_stops_before_the_lease_ends_and_resumes_if_it_is_renewed
     await running
 
 
+@pytest.mark.slow
 async def test_work_that_swallows_a_cancellation_is_cancelled_again_when_the_lease_ends():
     primary_when_cancelled, job = [], Job()
 
@@ -106,6 +108,7 @@ async def test_work_that_raises_steps_down_and_work_that_returns_keeps_the_slot(
     await running
 
 
+@pytest.mark.slow
 async def test_a_cancelled_call_waits_for_the_work_and_so_does_the_slot():
     job = Job()
     async with FakeCluster(nodes=1) as cluster, member_of(cluster) as member:

@@ -24,6 +24,8 @@ from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 GUIDE = Path(__file__).parents[2] / "docs/how-to/security.md"
 NODES = ("n1", "n2", "n3")
 TIMEOUT_S = 60

@@ -6,11 +6,14 @@ import signal
 import ssl
 
 import aiohttp
+import pytest
 
 import coord
 from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import run_coordctl
 from tests.support.pki import authority, leaf
+
+pytestmark = pytest.mark.slow
 
 SECURITY = 'ca = "ca.pem"\ncert = "n1.pem"\nkey = "n1.pem"'
 

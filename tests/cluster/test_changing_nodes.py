@@ -5,8 +5,12 @@ import shutil
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
+
 import coord
 from tests.support.cluster.resizable import ResizableCluster
+
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 

@@ -4,12 +4,15 @@ import asyncio
 import json
 import signal
 
+import pytest
 from click.testing import CliRunner
 
 import coord
 from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 GROUP = '[[group]]\nname = "payments"\n'
 TIMING = '[timing]\nlease_default = "10s"\n'

@@ -17,6 +17,8 @@ from coord.config.certs import create_authority, issue
 from coord.daemon.local import LOOPBACK, LocalCluster, Place
 from coord.limits.descriptors import RESERVED
 
+pytestmark = pytest.mark.slow
+
 DESCRIPTORS = 512
 SECURITY = """ca = "certs/ca.crt"
 cert = "certs/n1.crt"

@@ -14,6 +14,8 @@ from tests.support.releases.installations import restart_node, run_from
 from tests.support.releases.recordings import RELEASES
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 
 def data(cluster, name):
     return cluster.folder / "data" / name

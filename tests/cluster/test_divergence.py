@@ -11,6 +11,8 @@ import pytest
 
 from coord.daemon.local import LocalCluster, Place, spawn
 
+pytestmark = pytest.mark.slow
+
 CORRUPT_ON_SIGNAL = """
 import gc, signal
 

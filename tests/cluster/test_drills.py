@@ -11,6 +11,8 @@ import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, spawn
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 SETTINGS = '[[group]]\nname = "payments"\nlease = "1s"\nprobe = "tcp"\nobjective = "30s"\n'
 SERVICE = """

@@ -20,6 +20,8 @@ from tests.support.cluster.failsafe import SERVICE, admin, group, read_group, se
 from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 A, B = f"a{os.getpid()}", f"b{os.getpid()}"
 """Local clusters share an id, so equal members of concurrent tests compete for an incarnation."""

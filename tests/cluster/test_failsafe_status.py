@@ -11,6 +11,8 @@ from coord.daemon.local import LocalCluster, spawn
 from tests.support.cluster.coordctl import invoke_coordctl
 from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
 
+pytestmark = pytest.mark.slow
+
 MEMBER = "import coord.sync, time\nwith coord.sync.Member('g', 'a'): time.sleep(600)"
 READY = 'coord_failsafe_ready{group="g"} 1'
 

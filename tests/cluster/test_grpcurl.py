@@ -20,7 +20,10 @@ GET_PRIMARY = "coord.api.v1.DiscoveryService/GetPrimary"
 SESSION = "coord.api.v1.MemberService/Session"
 TIMEOUT_S = 30
 
-pytestmark = pytest.mark.skipif(not GRPCURL, reason="no grpcurl: scripts/setup installs it")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not GRPCURL, reason="no grpcurl: scripts/setup installs it"),
+]
 
 
 class Call:

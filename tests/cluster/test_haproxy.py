@@ -21,7 +21,7 @@ MEMBERS = ("db-1", "db-2", "db-3")
 GROUP = '[[group]]\nname = "orders"\nlease = "30s"\n'
 TIMEOUT_S = 30
 
-pytestmark = pytest.mark.needs("haproxy")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy")]
 
 
 class Proxy:

@@ -30,6 +30,8 @@ from tests.support.fencing.redis import redis_server
 from tests.support.requirements import unavailable
 from tools.polling import wait_for
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
 MEMBER = """

@@ -18,6 +18,8 @@ from tests.support.releases.installations import restart_node, run_from
 from tests.support.releases.recordings import RELEASES
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 PATIENT = "import coord.client.transport.survey as survey; survey.STRAGGLERS_S = 60; "
 """On a loaded machine, the second cluster may answer much later than the first."""
 

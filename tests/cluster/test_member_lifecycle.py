@@ -13,7 +13,7 @@ import coord
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import AlreadyExists
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
 README = Path(__file__).parent.parent.parent / "README.md"
 TIMEOUT_S = 60

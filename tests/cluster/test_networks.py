@@ -15,7 +15,7 @@ from coord.daemon.local import spawn
 from coord.net.sockets import wildcard
 from tests.support.requirements import find_program
 
-pytestmark = pytest.mark.needs("namespaces")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces")]
 
 TIMEOUT_S = 60
 TLS = """ca = "certs/ca.crt"

@@ -6,10 +6,14 @@ import signal
 import sys
 from contextlib import AsyncExitStack, aclosing
 
+import pytest
+
 import coord
 from coord.daemon.local import spawn
 from tests.support.cluster.resizable import ResizableCluster
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 GROUPS = ("own", "shared", "agent")
 

@@ -11,6 +11,8 @@ import coord
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 30
 
 

@@ -10,6 +10,8 @@ from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import invoke_coordctl
 from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
 
+pytestmark = pytest.mark.slow
+
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
 STALE_READS = (
     *("status", "group list", "group show orders", "member list", "node list"),

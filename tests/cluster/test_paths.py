@@ -14,6 +14,8 @@ from coord.daemon.local import LOOPBACK, LocalCluster
 from coord.system import SystemRandomSource
 from tests.support.client.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = '[[group]]\nname = "g"\nlease = "4s"\n'
 
 

@@ -33,7 +33,7 @@ MACHINE_ALERTS = {
 }
 """These can be right about a busy test machine."""
 
-pytestmark = pytest.mark.needs("prometheus")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("prometheus")]
 
 
 @asynccontextmanager

@@ -5,7 +5,11 @@ import re
 import sys
 from pathlib import Path
 
+import pytest
+
 from coord.daemon.local import LocalCluster, spawn
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parent.parent.parent
 TIMEOUT_S = 60

@@ -8,10 +8,13 @@ from pathlib import Path
 import aiohttp
 import dns.asyncquery
 import dns.message
+import pytest
 
 from coord import Member, Replication, ReplicationState, SyncMode
 from coord.daemon.local import LocalCluster, _reserve_ports
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 STREAMING = Replication(
     state=ReplicationState.STREAMING, sync=SyncMode.SYNC, timeline=3, lag=4096, lag_ms=1500

@@ -16,6 +16,8 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 LEASE_MAX_S = 2
 

@@ -14,6 +14,8 @@ from coord.daemon.local import LocalCluster
 from coord.errors import CoordError, PermissionDenied
 from tests.support.cluster.coordctl import run_coordctl
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 
 SECURITY = """

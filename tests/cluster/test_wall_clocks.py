@@ -6,10 +6,13 @@ import sys
 from datetime import UTC, datetime
 
 import aiohttp
+import pytest
 
 import coord
 from coord.daemon.local import LocalCluster, Place, spawn
 from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
 
 SKEWED_CLOCK = """
 import os, time

@@ -119,6 +119,7 @@ def load(folder, contents, name="n1"):
     return load_identity(config, name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ACCEPTED)
 async def test_files_work_on_every_port(tmp_path, case):
     identity = load(tmp_path, ACCEPTED[case]())

@@ -315,6 +315,7 @@ LINES = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(LINES, max_size=8), st.integers(0, 60), st.text(max_size=5))
 def test_arbitrary_input_raises_only_config_error(

@@ -4,8 +4,12 @@ import asyncio
 import os
 from contextlib import suppress
 
+import pytest
+
 import coord
 from coord.daemon.local import LocalCluster, Place
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_node_starts_fails_over_and_stops_with_a_blocked_log(tmp_path):

@@ -60,6 +60,7 @@ def node(tmp_path: Path) -> RunningNode:
     return RunningNode(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_renewed_certificate_is_loaded_once(node: RunningNode) -> None:
     await node.credentials.reload_certificates()
     assert node.loaded == []
@@ -91,6 +92,7 @@ def test_access_rules_are_reloaded_unless_the_file_is_invalid(node: RunningNode)
         node.authorizer.authenticate_bearer("Bearer anna")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["ca.crt", "n1.crt", "n1.key"])
 async def test_a_half_written_file_is_reported_until_it_is_complete(node, file):
     rotate_authority(node.folder)
@@ -108,6 +110,7 @@ async def test_a_half_written_file_is_reported_until_it_is_complete(node, file):
     assert node.report().certificate_problem == ""
 
 
+@pytest.mark.slow
 async def test_a_swapped_symbolic_link_is_followed(node):
     """Kubernetes updates a mounted secret like this, with keys that the group can read."""
     for version in ("v1", "v2"):
@@ -134,6 +137,7 @@ async def test_files_are_read_outside_the_event_loop(node, monkeypatch):
     assert threading.get_ident() not in threads
 
 
+@pytest.mark.slow
 async def test_only_the_removal_of_a_ca_ends_connections(node):
     for step in (rotate_authority, lambda folder: renew(folder, "n1"), retire_authority):
         step(node.folder)
@@ -141,6 +145,7 @@ async def test_only_the_removal_of_a_ca_ends_connections(node):
     assert [tls.removes_a_ca for tls in node.loaded] == [False, False, True]
 
 
+@pytest.mark.slow
 async def test_removing_a_ca_ends_sign_ins_by_certificate(node):
     resolve = node.authorizer.caller_resolver("", {"subjectAltName": [("DNS", "n1")]})
     rotate_authority(node.folder)

@@ -14,6 +14,8 @@ import pytest
 
 from coord.daemon.local import LocalCluster
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 
 

@@ -1,7 +1,11 @@
 import asyncio
 import signal
 
+import pytest
+
 from coord.daemon.local import LocalCluster, Place
+
+pytestmark = pytest.mark.slow
 
 FAIL_A_TASK_ON_SIGNAL = """
 import asyncio, signal

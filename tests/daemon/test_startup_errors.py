@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 SAMPLE = (Path(__file__).parents[2] / "cluster.toml").read_text()
 
 

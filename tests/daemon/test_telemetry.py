@@ -27,6 +27,7 @@ def nothing_set(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
+@pytest.mark.slow
 def test_opentelemetry_is_not_imported_without_tracing() -> None:
     loaded = "import sys, coord.daemon.main; sys.exit('opentelemetry' in sys.modules)"
     subprocess.run([sys.executable, "-c", loaded], check=True)

@@ -6,8 +6,11 @@ from pathlib import Path
 import dns.asyncquery
 import dns.message
 import dns.rcode
+import pytest
 
 from coord.daemon.local import LocalCluster
+
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 

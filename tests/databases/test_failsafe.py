@@ -15,6 +15,8 @@ from coord.client.witness import ask
 from coord.errors import Unavailable
 from tools.harness.databases import LOOPBACK, http_status, wait_for
 
+pytestmark = pytest.mark.slow
+
 EVERY = pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
 
 

@@ -7,6 +7,8 @@ from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 from tools.harness.unmanaged_postgres import base_backup, initdb, running
 
+pytestmark = pytest.mark.slow
+
 
 def wait_until_refused(host, reason):
     def refused():

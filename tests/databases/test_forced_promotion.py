@@ -8,7 +8,7 @@ from tools.chaos.databases.crash_campaign import reboot
 from tools.harness.databases import SQL_ERRORS, wait_for
 from tools.harness.servers import GROUP
 
-pytestmark = pytest.mark.matrix
+pytestmark = [pytest.mark.slow, pytest.mark.matrix]
 
 
 def reboot_and_force(host):

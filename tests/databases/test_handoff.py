@@ -10,6 +10,8 @@ from tests.support.processes import is_alive, kill_with_spare
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
 
+pytestmark = pytest.mark.slow
+
 
 class Pair(PostgresGroup):
     members = ("db-1", "db-2")

@@ -9,6 +9,8 @@ import pytest
 from tests.support.requirements import unavailable
 from tools.chaos.namespaces import REAPER, build_namespace_prefix
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

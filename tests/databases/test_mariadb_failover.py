@@ -7,6 +7,8 @@ import pytest
 from tools.harness.group import until
 from tools.harness.mysql import MariaDbGroup, MysqlPaymentClient
 
+pytestmark = pytest.mark.slow
+
 
 class Pair(MariaDbGroup):
     members = ("db-1", "db-2")

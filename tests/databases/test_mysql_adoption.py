@@ -7,7 +7,7 @@ from tests.support.databases.mysql import replicate, start_without_agent
 from tests.support.requirements import unavailable
 from tools.harness.databases import wait_for
 
-pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
+pytestmark = [pytest.mark.slow, pytest.mark.databases("mariadb", matrix=["mysql"])]
 
 
 def check(host):

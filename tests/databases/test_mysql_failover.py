@@ -6,6 +6,8 @@ from tools.harness.group import until
 from tools.harness.mysql import NO_MYSQL, MysqlGroup, MysqlPaymentClient
 from tools.harness.servers import bin_dir
 
+pytestmark = pytest.mark.slow
+
 WAITING = (
     "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'"
 )

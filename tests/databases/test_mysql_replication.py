@@ -13,7 +13,7 @@ import pytest
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
-pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
+pytestmark = [pytest.mark.slow, pytest.mark.databases("mariadb", matrix=["mysql"])]
 
 
 def dialect(host, sql):

@@ -9,7 +9,7 @@ from coord.config import certs
 from tests.support.releases.recordings import RELEASES
 from tools.harness.databases import wait_for
 
-pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
+pytestmark = [pytest.mark.slow, pytest.mark.databases("mariadb", matrix=["mysql"])]
 REPOSITORY = Path(__file__).parents[2]
 
 

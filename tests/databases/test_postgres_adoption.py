@@ -17,7 +17,7 @@ from tools.harness.unmanaged_postgres import (
     running,
 )
 
-pytestmark = pytest.mark.databases("postgres")
+pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 IDENTIFIER = "SELECT system_identifier::text FROM pg_control_system()"
 

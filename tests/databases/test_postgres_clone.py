@@ -12,7 +12,7 @@ import pytest
 from tests.support.requirements import unavailable
 from tools.harness.databases import wait_for
 
-pytestmark = pytest.mark.databases("postgres")
+pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from tools.harness.databases import wait_for
 from tools.harness.unmanaged_postgres import append, initdb
 
-pytestmark = pytest.mark.databases("postgres")
+pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 ENCRYPTED = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)"
 

@@ -13,7 +13,7 @@ import pytest
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
-pytestmark = pytest.mark.databases("postgres")
+pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 STARTED = "SELECT pg_postmaster_start_time()"
 NAMES = "SHOW synchronous_standby_names"

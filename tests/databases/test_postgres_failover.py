@@ -10,6 +10,8 @@ from tools.harness.haproxy import haproxy
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
 
+pytestmark = pytest.mark.slow
+
 
 class QuietGroup(PostgresGroup):
     """Standbys send no status updates while they receive no new WAL."""

@@ -4,7 +4,7 @@ import pytest
 
 from tools.harness.unmanaged_postgres import append, initdb, running
 
-pytestmark = pytest.mark.databases("postgres")
+pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 
 def check(host, *expected, passes=False):

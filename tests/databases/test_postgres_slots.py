@@ -9,6 +9,8 @@ import pytest
 from coord.agent.drivers.postgres.standby import SLOT_SYNC, SLOTS_CYCLE_MS
 from tools.harness.databases import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.databases(matrix=["postgres"])
 def test_the_copy_of_the_last_failover_slot_is_dropped_with_it(cluster):

@@ -6,6 +6,8 @@ import pytest
 
 from tools.harness.databases import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 def replaced(host):
     return [path for path in host.home.glob("data.coord/replaced/*-data-*") if path.is_dir()]

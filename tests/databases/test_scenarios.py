@@ -12,6 +12,8 @@ from tools.chaos.databases.crash_campaign import reboot
 from tools.harness.databases import SQL_ERRORS, wait_for
 from tools.harness.servers import GROUP
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster(make_cluster):

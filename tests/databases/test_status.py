@@ -4,6 +4,8 @@ import pytest
 
 from tools.harness.databases import LOOPBACK, http_status, wait_for
 
+pytestmark = pytest.mark.slow
+
 
 def bootstrap(cluster):
     for host in (cluster.a, cluster.b):

@@ -10,6 +10,8 @@ import pytest
 
 from tools.harness.databases import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.matrix
 @pytest.mark.skipif(os.geteuid() != 0, reason="without root, every other test covers this")

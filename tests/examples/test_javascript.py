@@ -13,6 +13,8 @@ from coord.daemon.local import LocalCluster, spawn
 from tests.support.cluster.routes import ROUTES, open_route
 from tests.support.requirements import unavailable
 
+pytestmark = pytest.mark.slow
+
 NODE = shutil.which("node")
 ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 60

@@ -19,6 +19,8 @@ from coord.net.sockets import ALL_INTERFACES
 from coord.node.disk_warnings import FREE_BYTES_WARNING
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"
 OLDEST = "1.29"
 """The first version in which sidecars need no feature gate."""

@@ -4,9 +4,13 @@ import asyncio
 import signal
 from pathlib import Path
 
+import pytest
+
 import coord
 from examples.payments.customers import post
 from tools.harness.payments import PaymentService
+
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 30
 

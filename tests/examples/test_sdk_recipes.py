@@ -17,6 +17,8 @@ import coord.testing
 from tests.support.client.programs import Programs
 from tools.polling import wait_for
 
+pytestmark = pytest.mark.slow
+
 PAGE = (Path(__file__).parents[2] / "docs/how-to/sdk.md").read_text()
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))
 WORKING = "working in term"

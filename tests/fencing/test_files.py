@@ -124,6 +124,7 @@ def test_conditional_writes_are_retried_a_limited_number_of_times() -> None:
         ObjectGuard(store, "state").write(7, b"")
 
 
+@pytest.mark.slow
 def test_threads_of_one_term_write_whole_versions(tmp_path):
     guard, versions = FileGuard(tmp_path / "state"), [b"a" * 100_000, b"b"]
 

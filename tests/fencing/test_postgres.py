@@ -11,6 +11,8 @@ import pytest
 from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import PostgresGuard
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60
 
 

@@ -11,6 +11,8 @@ from psycopg_pool import AsyncConnectionPool
 from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import AsyncPostgresGuard, PostgresGuard
 
+pytestmark = pytest.mark.slow
+
 GUARD = AsyncPostgresGuard("payments/0")
 
 

@@ -14,6 +14,8 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engin
 from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import AsyncPostgresGuard, PostgresGuard
 
+pytestmark = pytest.mark.slow
+
 ENGINES = {
     "psycopg": sqlalchemy.create_engine,
     "psycopg2": sqlalchemy.create_engine,

@@ -13,6 +13,8 @@ from sqlalchemy import orm
 
 from coord.errors import StaleTerm
 
+pytestmark = pytest.mark.slow
+
 PAGE = (Path(__file__).parents[2] / "docs/how-to/fencing.md").read_text()
 RECIPES = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
 SQLITE, *POSTGRES, FENCES = RECIPES

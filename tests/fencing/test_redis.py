@@ -9,6 +9,8 @@ from coord.errors import StaleTerm, TooMuch
 from coord.fencing.redis import RedisGuard
 from tests.support.fencing.redis import redis_server
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:

@@ -44,6 +44,7 @@ with Fences("payments", directory=sys.argv[1]).admitted(0, 7):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loading", ["preload", "in-worker"])
 @pytest.mark.parametrize("method", ["os.fork", "spawn", "forkserver"])
 def test_workers_of_one_server_share_the_highest_term(tmp_path, method, loading):
@@ -52,6 +53,7 @@ def test_workers_of_one_server_share_the_highest_term(tmp_path, method, loading)
     assert subprocess.check_output(command, text=True).split() == ["served", "served", "stale"]
 
 
+@pytest.mark.slow
 def test_a_new_term_waits_for_another_process_and_survives_its_restart(tmp_path):
     fences = Fences("payments", slots=2, timeout_ms=20, directory=tmp_path)
     command = [sys.executable, "-c", HANGING_WORKER, tmp_path]

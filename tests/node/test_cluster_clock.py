@@ -116,6 +116,7 @@ def test_a_short_jump_of_all_clocks_changes_nothing(start, size, step_ms):
     assert not cluster.doubt()
 
 
+@pytest.mark.slow
 def test_a_minority_with_wrong_clocks_never_sets_the_time(start):
     cluster = start(5)
     leader = cluster.settle()
@@ -132,6 +133,7 @@ def test_a_new_cluster_takes_the_time_of_its_majority(start, wrong):
     assert not cluster.doubt()
 
 
+@pytest.mark.slow
 @both_ways
 def test_a_lasting_step_of_all_clocks_sets_the_time_but_no_pause_notices(start, step_ms):
     cluster = start()
@@ -155,6 +157,7 @@ def test_nodes_that_restart_with_wrong_clocks_take_over_the_time(start, step_ms)
     assert cluster.pause_length_s() == 15
 
 
+@pytest.mark.slow
 @both_ways
 def test_a_pause_starts_anew_if_all_nodes_restart_with_wrong_clocks(start, step_ms):
     cluster = start()
@@ -166,6 +169,7 @@ def test_a_pause_starts_anew_if_all_nodes_restart_with_wrong_clocks(start, step_
     assert cluster.pause_length_s() == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("down_s", "length_s"), [(20, 100), (90, 91 + SETTLE_MS // 1000)])
 def test_the_downtime_of_all_nodes_counts_towards_a_pause(start, down_s, length_s):
     cluster = start(1)

@@ -248,6 +248,7 @@ def pair(replicas, obstacle="none", **more):
     return s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", LOSSES + AUTOMATIC + ORDERED)
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_every_setting_holds_on_every_path(replicas, obstacle, path):

@@ -184,6 +184,7 @@ def test_the_size_of_the_log_also_triggers_a_snapshot(replicas, monkeypatch):
     assert leader.replica.state.applied < leader.replica.snapshot_every
 
 
+@pytest.mark.slow
 def test_a_node_that_is_far_behind_catches_up_from_a_snapshot(replicas):
     leader = replicas.settle()
     node = next(replicas.others(leader.name))

@@ -86,12 +86,14 @@ def test_a_grant_that_was_pickled_under_its_old_name_loads():
     assert pickle.loads(pickle.dumps(grant, 0).replace(b"Grant", b"Tenure")) == grant
 
 
+@pytest.mark.slow
 def test_importing_coord_needs_no_site_packages_and_loads_only_the_aliases():
     code = "import coord, sys; print(*sorted(m for m in sys.modules if m.startswith('coord')))"
     output = subprocess.check_output([sys.executable, "-S", "-c", code], cwd=ROOT, text=True)
     assert output.split() == ["coord", "coord.compat"]
 
 
+@pytest.mark.slow
 def test_a_program_with_old_names_type_checks(tmp_path):
     (tmp_path / "program.py").write_text(OLD_PROGRAM)
     result = subprocess.run(

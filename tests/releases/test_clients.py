@@ -17,6 +17,8 @@ from tests.support.releases.installations import COORDCTL, OLD_SERVICE, python, 
 from tests.support.releases.recordings import RELEASES
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 

@@ -1,9 +1,13 @@
 """`coordctl config apply` in a cluster of mixed versions."""
 
+import pytest
+
 from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import releases_below
+
+pytestmark = pytest.mark.slow
 
 
 @releases_below(4)

@@ -13,6 +13,8 @@ from tests.support.releases.installations import OLD_SERVICE, python, restart_no
 from tests.support.releases.recordings import releases_below
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @releases_below(5)
 async def test_a_member_with_the_old_sdk_is_not_eligible(tmp_path, previous_release):

@@ -112,6 +112,7 @@ def test_every_message_of_this_release_can_be_filled() -> None:
             assert filled_message(kind, choice).ListFields() or not kind.fields, name
 
 
+@pytest.mark.slow
 def test_no_field_has_another_number_type_or_name(release: Release) -> None:
     """Run the same `buf breaking` command while editing proto/."""
     done = subprocess.run(

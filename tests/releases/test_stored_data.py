@@ -23,6 +23,8 @@ from tests.support.releases.installations import (
 )
 from tests.support.releases.recordings import releases_below
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 
 

@@ -4,6 +4,8 @@ import asyncio
 import re
 from pathlib import Path
 
+import pytest
+
 import coord
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
@@ -15,6 +17,8 @@ from tests.support.releases.installations import (
     run_from,
 )
 from tests.support.releases.recordings import Release, releases_below
+
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 

@@ -5,12 +5,15 @@ import sys
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import grpc.aio
+import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, Place, spawn
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import RELEASES
+
+pytestmark = pytest.mark.slow
 
 PREVIOUS = RELEASES[-1]
 

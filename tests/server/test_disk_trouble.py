@@ -21,6 +21,7 @@ async def status_with(node, text):
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_a_leader_whose_disk_hangs_hands_over_and_every_node_says_why(caplog):
     async with running() as cluster:
         hung, healthy = cluster.leader, cluster.followers[0]
@@ -62,6 +63,7 @@ async def test_a_leader_without_space_refuses_only_what_adds_to_the_state(monkey
         await node.admin.CreateGroup(first)  # A retry learns the earlier outcome.
 
 
+@pytest.mark.slow
 async def test_the_log_says_when_the_majority_is_lost_and_regained(caplog):
     async with running() as cluster:
         await cluster.lose_leader()

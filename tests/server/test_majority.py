@@ -10,6 +10,8 @@ from coord.core.commands import DeleteGroup
 from tests.support.node.loops import block_fsync, running
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 async def test_nothing_is_committed_before_a_follower_has_synced_it():
     async with running() as cluster:

@@ -37,6 +37,7 @@ async def appended(node):
     await until(lambda: node.coordinator.status().last_index > node.state.applied)
 
 
+@pytest.mark.slow
 async def test_a_command_in_a_deposed_leaders_log_is_unknown_and_so_is_its_retry():
     async with running() as cluster:
         leader = cluster.leader.coordinator
@@ -50,6 +51,7 @@ async def test_a_command_in_a_deposed_leaders_log_is_unknown_and_so_is_its_retry
             await leader.submit(DELETE, timeout_ms=10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disconnects", [False, True])
 async def test_a_command_that_timed_out_unsent_is_never_applied(disconnects):
     async with running() as cluster:
@@ -120,6 +122,7 @@ async def test_an_old_leaders_claim_that_nothing_changed_is_not_passed_on():
         assert "nothing was changed" not in error.message
 
 
+@pytest.mark.slow
 async def test_an_uncommitted_membership_change_is_unknown():
     async with running() as cluster:
         cluster.partition()
@@ -139,6 +142,7 @@ async def test_a_change_in_progress_is_unknown_when_the_node_stops():
         assert isinstance(await error_from(call), OutcomeUnknown)
 
 
+@pytest.mark.slow
 async def test_an_uncommitted_unary_open_is_unknown(monkeypatch):
     monkeypatch.setattr("coord.server.member.service.OPEN_TIMEOUT_MS", 300)
     async with running() as cluster:
@@ -159,6 +163,7 @@ async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
         assert not env.node.state.sessions
 
 
+@pytest.mark.slow
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
     monkeypatch.setattr(group_record, "RPC_TIMEOUT_S", 0.3)
     monkeypatch.setattr(group_record, "TIMEOUT_MS", 300)
@@ -184,6 +189,7 @@ async def test_the_retry_of_an_applied_request_is_not_rejected(serving):
         assert "was applied" in error.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["crash", "switchover"])
 async def test_a_repeated_drill_runs_once(serving, kind):
     async with serving() as env:
@@ -198,6 +204,7 @@ async def test_a_repeated_drill_runs_once(serving, kind):
         stop_members(members)
 
 
+@pytest.mark.slow
 async def test_a_drill_without_a_recorded_result_is_unknown_and_not_repeated(serving):
     async with serving() as env:
         env.node.create("g", lease_ms=1000)

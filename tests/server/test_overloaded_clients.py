@@ -17,6 +17,8 @@ from coord.system import SystemClock
 from tests.support.server.requests import PRIMARY, SECRET, STANDBY, populated
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 REFUSALS = 3
 
 

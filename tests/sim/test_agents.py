@@ -8,6 +8,8 @@ from coord.sim.env.clock import MS
 from coord.sim.options import Options
 from coord.sim.runner import Simulation
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=SETUPS, ids=["plain", "hooks", "always", "always-hooks"])
 def sim(request):

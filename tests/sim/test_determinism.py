@@ -5,7 +5,11 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from coord.sim.runner import Simulation
+
+pytestmark = pytest.mark.slow
 
 SEED = "105"
 

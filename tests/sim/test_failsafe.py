@@ -12,6 +12,8 @@ from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.options import node_names
 from coord.sim.runner import Simulation, failsafe_options, ordinary_options
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_campaign_stops_at_a_number_of_faults_and_exercises_promises(capsys) -> None:
     assert program.main(["--failsafe", "--total-faults", "1500", "--json"]) == 0

@@ -2,7 +2,11 @@
 
 from dataclasses import replace
 
+import pytest
+
 from coord.sim.runner import Simulation, ordinary_options
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_default_seeds_include_five_nodes_and_these_survive_damaged_journals():

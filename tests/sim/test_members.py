@@ -1,7 +1,11 @@
 """A simulated member receives the same messages as the real SDK, in the same order."""
 
+import pytest
+
 from coord.sim.env.clock import MS
 from coord.sim.scenario import Scenario
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_member_that_missed_the_first_reply_gets_its_roles_with_the_second() -> None:

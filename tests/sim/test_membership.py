@@ -10,6 +10,8 @@ from coord.sim.faults.membership import latest_membership
 from coord.sim.options import draw_options
 from coord.sim.runner import Simulation
 
+pytestmark = pytest.mark.slow
+
 CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
 
 

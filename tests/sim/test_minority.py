@@ -16,6 +16,7 @@ def test_many_ordinary_runs_end_with_a_troubled_minority():
     assert any(options.slow_transfer for options in troubled)
 
 
+@pytest.mark.slow
 def test_primaries_keep_their_terms_while_two_of_five_nodes_are_troubled():
     lines = []
     options = replace(minority_options("12"), minority_leases=6, slow_transfer=True)
@@ -26,6 +27,7 @@ def test_primaries_keep_their_terms_while_two_of_five_nodes_are_troubled():
     assert result.healthy_primary_s > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "failure"),
     [

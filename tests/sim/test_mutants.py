@@ -45,6 +45,7 @@ QUICK = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUICK)
 def test_the_mutant_is_detected(name: str) -> None:
     (mutant,) = select_mutants([name])

@@ -11,6 +11,8 @@ from coord.node.leader import Leader
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.runner import Simulation
 
+pytestmark = pytest.mark.slow
+
 
 def owners(seed: str) -> dict[tuple[str, int, int], str]:
     simulation = Simulation(seed)

@@ -2,10 +2,14 @@
 
 from dataclasses import replace
 
+import pytest
+
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import draw_options
 from coord.sim.runner import Simulation
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_restore_never_causes_two_primaries() -> None:

@@ -14,6 +14,7 @@ from coord.sim.scenario import Scenario, replay
 SCENARIOS = sorted((Path(__file__).parent.parent / "scenarios").glob("*.txt"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_the_transcript_matches(path: Path) -> None:
     expected = path.read_text()

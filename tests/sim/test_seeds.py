@@ -6,6 +6,8 @@ from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import draw_brief_outages
 from coord.sim.runner import Simulation
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", ["105", "109", "112", "126", "134"])
 def test_the_run_is_safe_and_recovers(seed: str) -> None:

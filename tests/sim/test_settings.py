@@ -12,6 +12,7 @@ from coord.sim.runner import Simulation
 SEEDS = [str(number) for number in range(1, 21)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "setting"),
     [
@@ -31,6 +32,7 @@ def test_an_ignored_setting_is_reported(name, setting):
     assert f"despite {setting}" in outcome.description
 
 
+@pytest.mark.slow
 def test_the_cooldown_check_alone_finds_an_endless_handover(monkeypatch):
     monkeypatch.setattr(checked_planner, "check_decision", lambda *_: ())
     outcome = run_mutant(select_mutants(["endless-handover"])[0], SEEDS)
@@ -38,6 +40,7 @@ def test_the_cooldown_check_alone_finds_an_endless_handover(monkeypatch):
     assert "despite the cooldown" in outcome.description
 
 
+@pytest.mark.slow
 def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
     monkeypatch.setattr(checked_planner.WaitChecker, "check", lambda *_: ())
     monkeypatch.setattr(checked_planner, "check_decision", lambda *_: ())

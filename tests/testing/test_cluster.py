@@ -52,6 +52,7 @@ def python(*arguments, cwd, **variables):
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_fixture_works_in_another_project_under_xdist_without_pytest_asyncio(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_service.py").write_text(TESTS)
@@ -64,6 +65,7 @@ def test_the_fixture_works_in_another_project_under_xdist_without_pytest_asyncio
     assert "2 passed" in output
 
 
+@pytest.mark.slow
 def test_only_the_fixture_needs_pytest_and_loading_it_does_not_load_grpc(tmp_path):
     script = "import sys; sys.modules['pytest'] = None; from coord.testing import *"
     python("-c", script, cwd=tmp_path)
@@ -71,6 +73,7 @@ def test_only_the_fixture_needs_pytest_and_loading_it_does_not_load_grpc(tmp_pat
     assert python("-c", script, cwd=tmp_path) == "False\n"
 
 
+@pytest.mark.slow
 def test_nodes_can_be_killed_and_restarted_and_nothing_is_left():
     with Cluster() as cluster:
         folder, endpoints, first = cluster.folder, cluster.endpoints, cluster.leader()

@@ -127,6 +127,7 @@ def test_sync_work_runs_while_the_member_is_primary():
     assert not runner.is_alive()
 
 
+@pytest.mark.slow
 async def test_a_failed_promotion_steps_down():
     async with coord.testing.Member(
         "jobs", "a", on_promote=lambda grant: 1 / (grant.term - 1)

@@ -35,6 +35,7 @@ async def test_the_smallest_setting_is_the_first_stable_one() -> None:
         await find_smallest_stable(candidates[:2], check)
 
 
+@pytest.mark.slow
 async def test_a_role_lost_with_the_leader_is_detected() -> None:
     single_node = configure_coord(FAILOVER_TIMING)._replace(
         make=partial(LocalCluster, nodes=1, settings=FAILOVER_TIMING.settings)
@@ -42,6 +43,7 @@ async def test_a_role_lost_with_the_leader_is_detected() -> None:
     assert await find_failure(single_node, kills=2) == "role lost at kill 1"
 
 
+@pytest.mark.slow
 async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
     plan = Plan(members=6, streams=3, seconds=0, lease_ms=3000)
     settings = '[[group]]\nname = "group-0"\n'
@@ -57,6 +59,7 @@ async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
         await until(held=0, lost=6)
 
 
+@pytest.mark.slow
 async def test_members_resume_on_another_node() -> None:
     plan = Plan(members=6, streams=3, seconds=0, lease_ms=6000)
     settings = '[[group]]\nname = "group-0"\nlease = "6s"\n'
@@ -73,6 +76,7 @@ async def test_members_resume_on_another_node() -> None:
         assert reports.reconnects.total() > 0
 
 
+@pytest.mark.slow
 async def test_overload_reconnects_every_member_during_reads() -> None:
     figures = await overload.measure(quick=True, members=8, seconds=4, lease_ms=6000, streams=8)
     assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)
@@ -82,6 +86,7 @@ async def test_overload_reconnects_every_member_during_reads() -> None:
     assert 0 <= figures["rss_growth_mb"] <= figures["rss_growth_from_idle_mb"]
 
 
+@pytest.mark.slow
 async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
     async with overload.start_nodes(members=8, lease_ms=3000) as run:
 

@@ -47,6 +47,7 @@ def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tm
         prepare(tmp_path, quick=True)
 
 
+@pytest.mark.slow
 async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
     earlier = make_record({"rss_mb": 71})
     save_record(tmp_path, "idle", earlier)
@@ -55,6 +56,7 @@ async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
     assert "does not accept --members" in (tmp_path / "idle.log").read_text()
 
 
+@pytest.mark.slow
 def test_the_newest_etcd_is_chosen(tmp_path, monkeypatch):
     for folder, version in (
         ("path", "3.4.23"),

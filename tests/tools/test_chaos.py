@@ -64,6 +64,7 @@ def run_with_fake_agent(tmp_path, script, *options):
     return done
 
 
+@pytest.mark.slow
 def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
     done = run_campaign("--minutes=0.5", "--skip=failsafe", "--keep")
     assert done.returncode == CLEAN, done.stdout + done.stderr
@@ -79,6 +80,7 @@ def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
     assert (found["overlaps"], found["lost"], found["duplicated"], found["terms_back"]) == (0,) * 4
 
 
+@pytest.mark.slow
 def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
     script = f'(shift 3; COORD_MEMBER=stray COORD_TERM=0 "$@") &\nexec {AGENT} "$@"'
     done = run_with_fake_agent(tmp_path, script, "--only=names gone")
@@ -87,6 +89,7 @@ def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
     assert found["overlaps"] == found["program_overlaps"] > 0
 
 
+@pytest.mark.slow
 def test_a_bystander_that_loses_its_term_fails_the_run(tmp_path):
     """The agent's place is the only one for a script. It freezes the bystanders for two leases."""
     pids = "$(grep -l 'chaos[.]bystanders' /proc/[0-9]*/cmdline | cut -d/ -f3)"
@@ -131,6 +134,7 @@ def test_only_a_restart_in_place_keeps_the_term(member, term, steps):
     )
 
 
+@pytest.mark.slow
 def test_a_blocked_log_accepts_nothing_and_loses_nothing(tmp_path):
     log = tmp_path / "host.log"
     log.touch()
@@ -152,6 +156,7 @@ def test_a_blocked_log_accepts_nothing_and_loses_nothing(tmp_path):
     assert log.read_text() == "before after\n"
 
 
+@pytest.mark.slow
 def test_faults_are_selected_by_name_pattern_and_target():
     done = chaos("--list", "--json", "--only=killed,guardian *", "--skip=members", "--skip=* off")
     assert json.loads(done.stdout) == {
@@ -163,6 +168,7 @@ def test_faults_are_selected_by_name_pattern_and_target():
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -176,6 +182,7 @@ def test_a_selection_without_faults_is_an_error(options, message):
     assert message in done.stderr
 
 
+@pytest.mark.slow
 def test_without_namespaces_it_exits_as_unsupported(tmp_path: Path) -> None:
     done = chaos("--json", PATH=str(tmp_path))
     assert done.returncode == UNSUPPORTED
@@ -183,6 +190,7 @@ def test_without_namespaces_it_exits_as_unsupported(tmp_path: Path) -> None:
     assert not done.stdout
 
 
+@pytest.mark.slow
 def test_without_fuse_it_exits_as_unsupported(tmp_path: Path) -> None:
     mount = tmp_path / "mount"
     mount.write_text("#!/bin/sh\necho 'unknown filesystem type' >&2; exit 32\n")
@@ -195,6 +203,7 @@ def test_without_fuse_it_exits_as_unsupported(tmp_path: Path) -> None:
     assert not done.stdout
 
 
+@pytest.mark.slow
 def test_disk_faults_can_be_skipped_together():
     faults = json.loads(chaos("--list", "--json", "--skip=disks").stdout)
     names = {name for target in faults.values() for name in target}

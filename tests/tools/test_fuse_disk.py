@@ -4,8 +4,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.requirements import unavailable
 from tools.chaos.namespaces import build_namespace_prefix
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 WRITER = """

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 SOURCE = """\
 def is_over(now: int, end: int, log=None):
     if log:

@@ -57,6 +57,7 @@ async def test_every_page_counts_against_its_callers_rate_limit(serving, monkeyp
         assert (await port.get("/v1/status", Authorization="Bearer otto's token"))[0] == 200
 
 
+@pytest.mark.slow
 async def test_reading_routes_call_only_rpcs_that_a_viewer_may_call(serving):
     async with serving() as port:
         routes = list_routes(port)

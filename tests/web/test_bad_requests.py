@@ -11,6 +11,8 @@ from coord.web import sessions
 from tests.support.web.browser import Browser
 from tests.support.web.raw_client import MALFORMED_HTTP, connect, exchange, request
 
+pytestmark = pytest.mark.slow
+
 JSON = b"Content-Type: application/json"
 ORIGIN = b"Origin: http://localhost"
 SIGN_IN = b"POST /v1/session"

@@ -5,6 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from coord.core.slo import OUTAGE_NAMES
 from coord.web.metrics import list_metrics
 from tests.support.requirements import find_program, require
@@ -22,6 +24,7 @@ def promtool(*arguments: object) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_alerts_fire_when_they_should() -> None:
     promtool("test", "rules", "alerts_test.yml")
 
@@ -31,6 +34,7 @@ def test_alerts_select_every_unplanned_cause() -> None:
     assert set(selectors) == {"|".join(OUTAGE_NAMES)}
 
 
+@pytest.mark.slow
 def test_every_grafana_query_is_valid(tmp_path: Path) -> None:
     queries = [
         query.replace("$__rate_interval", "1m").replace("$job", "coord").replace("$group", ".*")

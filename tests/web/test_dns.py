@@ -185,6 +185,7 @@ async def test_port_in_use_is_reported_with_a_remedy() -> None:
 QUERY = dns.message.make_query("_primary._tcp.payments.coord.internal", "SRV").to_wire()
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=600), st.integers(0, len(QUERY)), st.text(max_size=80))
 def test_no_packet_and_no_members_address_breaks_it(noise: bytes, cut: int, host: str) -> None:
@@ -217,6 +218,7 @@ async def test_pipelined_questions_are_answered_up_to_a_limit():
                 assert (answers == questions) == all_answered
 
 
+@pytest.mark.slow
 async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
     clock, last_contact_s = SystemClock(), []
 
@@ -239,6 +241,7 @@ async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
 EDNS_QUERY = dns.message.make_query("payments.coord.internal", "A", use_edns=0).to_wire()
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 20), st.binary(max_size=40), st.booleans())
 def test_no_edns_option_raises(code, value, over_tcp):

@@ -68,6 +68,7 @@ async def test_first_event_is_complete_and_later_ones_are_deltas(serving: Any) -
             assert change["leases"]["payments"] == {"a": [900, 10, None]}
 
 
+@pytest.mark.slow
 async def test_event_reports_how_long_the_quorum_has_been_lost(serving: Any) -> None:
     async with serving() as port:
         port.api.set_status(group("payments"))
@@ -78,6 +79,7 @@ async def test_event_reports_how_long_the_quorum_has_been_lost(serving: Any) -> 
             assert event["cut_off_ms"] == 4000
 
 
+@pytest.mark.slow
 async def test_failed_update_is_reported_with_its_cause(serving: Any) -> None:
     async with serving() as port:
         port.api.set_status(group("payments"))

@@ -32,6 +32,7 @@ def large_group(slots=2000):
     )
 
 
+@pytest.mark.slow
 async def test_idle_connections_do_not_lock_out_a_health_check(serving):
     async with serving() as port, connect(port.server.port, HTTP_MAX + 8) as idle:
         assert (await port.get("/healthz"))[0] == 200
@@ -52,6 +53,7 @@ async def test_connections_count_before_their_tls_handshake(serving, tmp_path):
         assert sum(not idle.at_eof() for idle, _ in stuck) <= 8
 
 
+@pytest.mark.slow
 async def test_new_connections_are_accepted_at_a_bounded_rate(serving, monkeypatch):
     monkeypatch.setattr(tcp_port, "CONNECTION_COST_S", 0.01)
     clock = SystemClock()
@@ -69,6 +71,7 @@ async def test_an_incomplete_request_head_times_out(serving, monkeypatch):
         assert await read_to_end(reader) == b""
 
 
+@pytest.mark.slow
 async def test_a_huge_request_head_is_not_read(serving, monkeypatch):
     monkeypatch.setattr(http, "IDLE_S", 0.5)
     huge = request(b"GET /healthz", *[b"X: " + b"x" * 8000] * 100)
@@ -111,6 +114,7 @@ async def test_waiting_pages_leave_capacity_for_probes_and_other_addresses(servi
             assert b" 200 " in await read_to_end(reader)
 
 
+@pytest.mark.slow
 async def test_pages_wait_for_their_share_and_probes_do_not(serving, monkeypatch):
     clock, started_s = SystemClock(), []
     first_done = asyncio.Event()
@@ -131,6 +135,7 @@ async def test_pages_wait_for_their_share_and_probes_do_not(serving, monkeypatch
     assert started_s[1] - started_s[0] >= (0.2 - BURST_S) / admission.PAGES_SHARE
 
 
+@pytest.mark.slow
 async def test_a_large_reply_is_converted_in_small_parts(serving, monkeypatch):
     sizes = []
 
@@ -157,6 +162,7 @@ async def test_conversion_lets_other_tasks_run():
     assert iterations >= len(converting.result()) // (2 * encoding.SLICE_CHARACTERS) > 2
 
 
+@pytest.mark.slow
 async def test_the_queue_of_large_replies_is_bounded(serving, monkeypatch):
     monkeypatch.setattr(build_queue, "QUEUED_PER_CLIENT_MAX", 2)
     async with serving() as port:
@@ -165,6 +171,7 @@ async def test_the_queue_of_large_replies_is_bounded(serving, monkeypatch):
         assert {status for status, _ in answers} == {200, 429}
 
 
+@pytest.mark.slow
 async def test_the_oldest_unread_reply_is_dropped_at_the_memory_limit(serving, monkeypatch):
     size = 3_000_000
     monkeypatch.setattr(sender, "UNSENT_BYTES_MAX", size * 3 // 2)
@@ -176,6 +183,7 @@ async def test_the_oldest_unread_reply_is_dropped_at_the_memory_limit(serving, m
         assert len(await read_to_end(reader)) < size
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_is_disconnected(serving, monkeypatch):
     size = 3_000_000
     monkeypatch.setattr(sender, "SEND_TIMEOUT_S", 0.2)
@@ -189,6 +197,7 @@ async def test_a_client_that_does_not_read_is_disconnected(serving, monkeypatch)
         assert len(await read_to_end(reader)) < size
 
 
+@pytest.mark.slow
 async def test_event_streams_get_a_quarter_of_the_connections(serving):
     async with (
         serving(connections_max=8) as port,

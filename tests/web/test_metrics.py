@@ -118,12 +118,14 @@ async def test_node_metrics(serving: Any) -> None:
         assert samples["process_open_fds"] > 0
 
 
+@pytest.mark.slow
 async def test_a_burst_of_scrapes_does_not_cause_a_commit_each(serving: Any) -> None:
     async with serving() as port:
         scrapes = await asyncio.gather(*(scrape(port) for _ in range(8)))
         assert max(samples["coord_commit_seconds_count"] for samples in scrapes) < 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("accept", "parse"),
     [

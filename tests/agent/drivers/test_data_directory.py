@@ -147,6 +147,7 @@ async def crashes(tmp_path, operation):
             return
 
 
+@pytest.mark.slow
 async def test_clone_survives_a_crash_at_every_step(tmp_path, work_directory):
     outcomes = set()
     async for member in crashes(tmp_path, Member.clone):
@@ -162,6 +163,7 @@ async def test_clone_survives_a_crash_at_every_step(tmp_path, work_directory):
     assert outcomes == {"old", "new"}
 
 
+@pytest.mark.slow
 async def test_rewind_survives_a_crash_at_every_step(tmp_path, work_directory):
     outcomes = set()
     async for member in crashes(tmp_path, Member.rewind):
@@ -179,6 +181,7 @@ async def test_unchanged_data_come_back_from_a_failed_rewind(member):
     assert read(member.data) == {"old"}
 
 
+@pytest.mark.slow
 async def test_data_that_may_be_unique_are_never_deleted(member):
     for text in "abc":
         await member.clone(text)
@@ -238,6 +241,7 @@ async def test_a_reinit_request_survives_a_rewind(member):
     assert member.directory.reinit_requested()
 
 
+@pytest.mark.slow
 async def test_wal_is_kept_once_and_up_to_a_limit(member):
     for number in range(60):
         put(member.data, [SEGMENT], str(number // 2))
@@ -280,6 +284,7 @@ def test_what_counts_as_empty(tmp_path, name, empty):
     assert directory_at(tmp_path).is_empty() == empty
 
 
+@pytest.mark.slow
 async def test_leftovers_of_a_mysql_replacement(tmp_path):
     for step in itertools.count():
         root = tmp_path / str(step)

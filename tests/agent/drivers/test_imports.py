@@ -10,6 +10,8 @@ from tests.support.requirements import require
 from tools.harness.mysql import NO_MYSQL
 from tools.harness.servers import bin_dir
 
+pytestmark = pytest.mark.slow
+
 LATE_IMPORTS = """
 import asyncio, sys
 from coord.agent.registry import create_driver

@@ -32,11 +32,13 @@ def explore(database, seeds):
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", DATABASES)
 def test_no_order_of_crashes_rollbacks_and_boots_loses_a_commit(database):
     explore(database, 400)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("database", "rule", "replacement", "violation"),
     [

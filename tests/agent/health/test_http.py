@@ -141,6 +141,7 @@ async def test_haproxy_follows_a_failover(agent_group, ports, tmp_path):
         await eventually(lambda: leads_to(reads, b""))
 
 
+@pytest.mark.slow
 async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(agent_group, ports):
     port = ports[0]
     async with agent_group() as agents:

@@ -19,6 +19,8 @@ from coord.system import SystemClock
 from tests.support.agent.guardian import SLOW_TO_STOP, guarded
 from tools.polling import eventually
 
+pytestmark = pytest.mark.slow
+
 DAEMONIZES = """
 import os, subprocess, sys, time
 # A program that double-forks into a new session, like a daemon.

@@ -67,6 +67,7 @@ main(json.dumps(sys.argv[1:]))
 """A parent that accepts a regular file as the device."""
 
 
+@pytest.mark.slow
 async def test_the_device_is_fed_until_a_guardian_hangs(
     agent_group: Any, tmp_path: Path, is_alive: Any
 ) -> None:
@@ -98,6 +99,7 @@ async def test_the_device_is_fed_until_a_guardian_hangs(
         assert device.read_bytes().endswith(b"V")
 
 
+@pytest.mark.slow
 async def test_a_missing_required_device_prevents_the_start(agent_group: Any) -> None:
     async with agent_group() as agents:
         missing = '[watchdog]\nmode = "required"\ndevice = "/no/such/device"\n'

@@ -271,6 +271,7 @@ async def test_without_an_agent_a_member_starts_without_a_witness(tmp_path: Path
     assert await register(str(tmp_path / "no.sock"), "payments", "a") == ""
 
 
+@pytest.mark.slow
 async def test_a_killed_service_is_replaced_at_once_but_not_before_its_child_is_dead(
     tmp_path: Path, agent_group: Any, is_alive: Any
 ) -> None:

@@ -15,6 +15,8 @@ from coord.wire.commands import encode_command
 from tests.support.core.random_logs import RandomLog
 from tests.support.releases.recordings import RELEASES
 
+pytestmark = pytest.mark.slow
+
 START = {"found": 2, "raise_level": 3, "put_group": 2}
 MIXES = {
     "handovers": {"open": 6, "transfer": 8, "ask_release": 8, "renew": 2, "set_heirs": 3}

@@ -48,6 +48,7 @@ def backoffs(cluster):
     return {status.election_backoff_ms for status in cluster.statuses().values()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [3, 5])
 def test_starved_nodes_keep_their_leader(seed, size):
@@ -62,6 +63,7 @@ def test_a_leader_with_starved_followers_stays(seed):
     assert starve(cluster, followers, 60) <= 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_load_that_stalls_every_leader_stops_causing_elections(seed):
     cluster = settled(seed)
@@ -93,6 +95,7 @@ def test_one_starved_leader_is_replaced(seed):
     assert cluster.leader() not in (None, slow)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("starved_before", [False, True])
 def test_killed_leaders_are_replaced_at_once_however_many(seed, starved_before):
@@ -110,6 +113,7 @@ def test_killed_leaders_are_replaced_at_once_however_many(seed, starved_before):
         assert starved_before or backoffs(cluster) == {0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_machines_that_die_silently_cause_no_backoff(seed):
     cluster = settled(seed)

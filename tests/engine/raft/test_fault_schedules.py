@@ -5,6 +5,8 @@ import pytest
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.faults import FaultInjector
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(25)
 ROUNDS = 60
 

@@ -91,6 +91,7 @@ class Disks(Cluster):
         return list(self.leaders.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("sync_s", [0.12, 0.3, 1.5, HUNG_S])
 def test_a_slow_leader_hands_over_once(size, sync_s):
@@ -251,6 +252,7 @@ def test_a_node_that_stops_hands_over_to_the_best_disk():
     assert cluster.succession == [cluster.first, healthy]
 
 
+@pytest.mark.slow
 def test_a_node_that_gave_up_its_leadership_has_time_to_stop_or_be_removed():
     cluster = Disks()
     for name in cluster.others:

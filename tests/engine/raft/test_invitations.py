@@ -24,6 +24,7 @@ def slow_down(cluster, pairs, delay_s):
         cluster.run(0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("ends", [(0,), (1,), (0, 1)], ids=["outbound", "inbound", "both"])
@@ -36,6 +37,7 @@ def test_a_leader_whose_links_slow_down_is_replaced_by_one_election(seed, size, 
     assert cluster.status(cluster.leader()).raft_term == term + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [3, 5])
 def test_the_leader_stays_if_all_links_slow_down(seed, size):

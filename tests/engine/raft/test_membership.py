@@ -297,6 +297,7 @@ def test_an_observer_replicates_and_never_votes() -> None:
     assert cluster.status(N4).role is RaftRole.FOLLOWER
 
 
+@pytest.mark.slow
 @fails_without(match_reset=[(SyncObj, "reset_match_index", nothing)])
 def test_a_learner_gets_the_log_despite_an_ack_from_its_predecessor() -> None:
     """An ack from the earlier node of that name arrives after the new configuration is appended."""

@@ -9,6 +9,8 @@ from coord.errors import Conflict, Unavailable
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.faults import FaultInjector
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(12)
 ROUNDS = 80
 

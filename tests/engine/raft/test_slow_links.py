@@ -63,6 +63,7 @@ BACKLOGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backlog", BACKLOGS)
 def test_a_follower_that_the_majority_needs_catches_up_without_an_election(backlog):
     cluster = Lagging(**BACKLOGS[backlog])
@@ -76,6 +77,7 @@ def test_a_follower_that_the_majority_needs_catches_up_without_an_election(backl
     assert cluster.slow.sent_bytes < 1.2 * MB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backlog", "size"), [("snapshot", 5), ("small entries", 3), ("large entry", 3)]
 )
@@ -91,6 +93,7 @@ def test_a_transfer_leaves_room_on_the_leaders_uplink(backlog, size):
     assert cluster.is_undisturbed()
 
 
+@pytest.mark.slow
 def test_a_large_entry_reaches_four_followers_over_one_uplink():
     cluster = Cluster(5)
     head, uplink = cluster.wait_for_leader(), Bottleneck()
@@ -103,6 +106,7 @@ def test_a_large_entry_reaches_four_followers_over_one_uplink():
     assert list(cluster.leaders.values()) == [head]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 5])
 def test_commits_go_on_while_a_large_request_is_on_its_way_to_the_majority(size):
     cluster = Lagging(size)
@@ -155,6 +159,7 @@ def test_a_joining_node_is_filled_over_a_slow_link():
     assert cluster.is_undisturbed()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backlog", ["snapshot", "large entry"])
 @pytest.mark.parametrize("interruption", ["connection", "election", "leader"])
 def test_a_transfer_resumes(backlog, interruption):
@@ -178,6 +183,7 @@ def test_a_transfer_resumes(backlog, interruption):
     assert cluster.slow.sent_bytes < 1.2 * MB
 
 
+@pytest.mark.slow
 def test_one_snapshot_is_enough_while_the_leader_takes_newer_ones():
     cluster = Lagging(snapshot_bytes=MB)
     cluster.start(cluster.late)
@@ -190,6 +196,7 @@ def test_one_snapshot_is_enough_while_the_leader_takes_newer_ones():
     assert status.last_index - status.first_index < 30, "the log is compacted again"
 
 
+@pytest.mark.slow
 def test_the_log_that_is_kept_for_a_transfer_is_bounded():
     cluster = Lagging(snapshot_bytes=MB, tail_kept=0)
     cluster.start(cluster.late)

@@ -154,6 +154,7 @@ def test_a_leader_continues_after_a_failed_transfer() -> None:
 # ---- snapshots ----
 
 
+@pytest.mark.slow
 def test_a_large_snapshot_arrives_over_a_link_that_loses_messages() -> None:
     settings = EngineSettings(tail_kept=2, free_bytes_min=0)
     cluster = Cluster(3, settings=settings, snapshot_every=5, payload_bytes=5 << 20)
@@ -234,6 +235,7 @@ def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
 # ---- a slow follower ----
 
 
+@pytest.mark.slow
 @fails_without(in_flight_limit=[(FollowerProgress, "full", False)])
 def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
     node = SingleEngine()

@@ -143,6 +143,7 @@ def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     assert node.engine.status().commit_index == 1
 
 
+@pytest.mark.slow
 @fails_without(rollback_check=[(validation, "check_rollback", nothing)])
 def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
     cluster = Cluster(3)
@@ -245,6 +246,7 @@ def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
     return log[min(max(index - 1 - log[0][1], 0), len(log) - 1)]
 
 
+@pytest.mark.slow
 @fails_without(skipping_terms=[(validation, "last_possible_match", one_back)])
 def test_d20_a_long_divergent_tail_is_repaired_in_a_few_round_trips() -> None:
     cluster = Cluster(3)

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.needs("namespaces")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces")]
 
 SETUP = """
 import contextlib, errno, os, sys

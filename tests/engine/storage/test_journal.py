@@ -114,6 +114,7 @@ def test_entries_replaced_after_a_truncation_do_not_hold_back_old_segments() -> 
     assert len(segments(disk)) <= 2
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_segments")
 def test_power_loss_between_any_two_disk_operations_loses_nothing_synced() -> None:
     outcomes = set()

@@ -39,6 +39,7 @@ def descriptors():
     return len(os.listdir("/proc/self/fd"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 @pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01", b"\xff" * 64], ids=["idle", "slow", "junk"])
 def test_unfinished_handshakes_cost_no_link_and_few_descriptors(run, sent, tmp_path, caplog):

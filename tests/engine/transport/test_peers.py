@@ -96,6 +96,7 @@ async def test_a_restarted_peer_is_linked_again() -> None:
             await until(lambda: one.events == ["+n2", "-n2", "+n2"])
 
 
+@pytest.mark.slow
 async def test_an_unresolvable_host_is_logged_once_and_retried(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -179,6 +180,7 @@ class Relay:
             writer.close()
 
 
+@pytest.mark.slow
 async def test_a_silent_link_is_closed_at_both_ends_and_replaced() -> None:
     one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
     async with running(one, two), Relay(two.links.address) as relay:
@@ -190,12 +192,14 @@ async def test_a_silent_link_is_closed_at_both_ends_and_replaced() -> None:
         await until(lambda: one.linked(N2) and two.linked(N1))
 
 
+@pytest.mark.slow
 async def test_an_idle_link_stays() -> None:
     async with pair() as (one, two):
         await asyncio.sleep(2 * peers.SILENT_TICKS * peers.TICK_S)
         assert (one.events, two.events) == (["+n2"], ["+n1"])
 
 
+@pytest.mark.slow
 async def test_a_stall_of_this_process_closes_no_link() -> None:
     async with pair() as (one, two):
         time.sleep(2 * peers.SILENT_TICKS * peers.TICK_S)  # noqa: ASYNC251 - that is the stall.
@@ -213,6 +217,7 @@ async def test_an_address_in_use_is_reported_with_the_remedy() -> None:
         await late.links.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -299,6 +304,7 @@ async def test_another_protocol_on_the_port_is_disconnected_and_logged_once(
     ) == 1
 
 
+@pytest.mark.slow
 async def test_a_refused_peer_logs_the_reason_once_however_often_it_dials(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

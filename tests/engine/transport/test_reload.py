@@ -2,10 +2,14 @@
 
 from pathlib import Path
 
+import pytest
+
 from coord.config.tls import TlsIdentity
 from tests.support.engine.linked_nodes import N1, N2, Node, address_table, running
 from tests.support.pki import authority, leaf
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
 
 OLD, NEW = authority("old"), authority("new")
 

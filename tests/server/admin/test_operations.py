@@ -172,6 +172,7 @@ async def test_leadership_goes_only_to_a_node_that_can_take_it(serving: Any) -> 
 # ---- drills ----
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["switchover", "crash", "freeze"])
 async def test_a_drill_fails_the_group_over_and_records_the_result(serving: Any, kind: str) -> None:
     async with serving() as env:

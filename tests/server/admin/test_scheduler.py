@@ -26,6 +26,7 @@ async def listed(env: Any) -> list[types_pb2.Appointment]:
     return list((await env.admin.ListAppointments(request)).appointments)
 
 
+@pytest.mark.slow
 async def test_a_scheduled_switchover_runs_when_due_and_not_before(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=10_000)
@@ -42,6 +43,7 @@ async def test_a_scheduled_switchover_runs_when_due_and_not_before(serving: Any)
         stop_members(members)
 
 
+@pytest.mark.slow
 async def test_a_due_operation_waits_while_the_wall_clocks_have_jumped(serving: Any) -> None:
     async with serving() as env:
         node = env.node
@@ -90,6 +92,7 @@ async def test_a_scheduled_operation_can_be_cancelled(serving: Any) -> None:
         assert "ids: none" in (await refusal(env.admin.CancelAppointment(cancel)))[1]
 
 
+@pytest.mark.slow
 async def test_a_drill_waits_until_every_standby_is_eligible(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=300)
@@ -115,6 +118,7 @@ async def test_a_drill_waits_until_every_standby_is_eligible(serving: Any) -> No
         stop_members(members)
 
 
+@pytest.mark.slow
 async def test_a_drill_started_by_another_leader_is_not_repeated(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments", lease_ms=10_000)

@@ -268,6 +268,7 @@ async def test_a_session_that_the_cluster_does_not_know_is_closed(serving: Any) 
         assert (await stream.read("closed")).session_id == b"y" * 16
 
 
+@pytest.mark.slow
 async def test_too_many_heartbeats_in_one_message_end_the_stream(serving: Any) -> None:
     async with serving() as env:
         stream = env.connect()

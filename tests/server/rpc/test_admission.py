@@ -111,6 +111,7 @@ async def test_streams_are_counted_until_they_end(admission, serving):
                 pass
 
 
+@pytest.mark.slow
 async def test_health_watches_are_bounded_and_leave_health_checks_working(serving):
     async with serving() as env:
         health, request = health_pb2_grpc.HealthStub(env.channel), health_pb2.HealthCheckRequest()
@@ -120,6 +121,7 @@ async def test_health_watches_are_bounded_and_leave_health_checks_working(servin
         await health.Check(request)
 
 
+@pytest.mark.slow
 async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeypatch):
     monkeypatch.setattr(interceptor, "REQUEST_TIMEOUT_S", 3.0)
     async with serving() as env:
@@ -131,6 +133,7 @@ async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeyp
         assert await unary.code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.slow
 async def test_replies_that_are_not_read_are_bounded_per_client(admission, serving):
     admission.buffers = Quota("bytes", per_client=500_000, total=10 << 20)
     async with serving() as env:

@@ -95,6 +95,7 @@ def test_there_is_an_expectation_for_every_call():
     assert set(ALLOWED) == set(CALLS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", CALLS)
 async def test_only_the_expected_callers_are_served(serving, call):
     for caller in ("", *sorted(EVERYBODY)):

@@ -46,6 +46,7 @@ async def test_a_cancelled_request_does_not_fail_those_that_share_its_reply():
     assert await second == b"reply"
 
 
+@pytest.mark.slow
 async def test_a_large_group_is_converted_once_per_change(serving, monkeypatch: pytest.MonkeyPatch):
     converted, convert = [], cache.group_to_proto
     monkeypatch.setattr(

@@ -14,6 +14,7 @@ from tests.support.server.calls import code
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 async def test_gzip_is_accepted_and_limited_by_its_decompressed_size(serving):
     async with serving() as env:
         env.node.create("payments")

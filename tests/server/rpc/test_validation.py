@@ -116,6 +116,7 @@ def cases():
                 yield pytest.param(call, field.name, id=f"{call}-{field.name}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("call", "field"), list(cases()))
 async def test_extreme_values_break_nothing(serving, caplog, call, field):
     remaining = [one for one in variants(method_of(call).input_type) if field in one]

@@ -91,6 +91,7 @@ def test_an_encrypted_relay_log_is_not_taken_for_an_empty_one(tmp_path):
         relay_logs.unapplied(tmp_path / "relay.index", "relay.1", 4 + 3 * 19, "0-1-1")
 
 
+@pytest.mark.slow
 def test_the_io_of_a_server_without_a_pid_file_is_startup_progress(tmp_path):
     echo = (sys.executable, "-uc", "print(input()); print(input()); input()")
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
