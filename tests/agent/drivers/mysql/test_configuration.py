@@ -5,13 +5,15 @@ import json
 import os
 import shutil
 import socket
+import ssl
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from coord.agent.config.load import load
 from coord.agent.drivers.mysql.configuration import Configuration
-from coord.agent.drivers.mysql.connections import Connections
+from coord.agent.drivers.mysql.connections import Connections, tls_failed
 from coord.agent.drivers.mysql.options import parse
 from coord.agent.drivers.mysql.preflight import preflight
 from coord.errors import ConfigError, Unavailable
@@ -92,3 +94,11 @@ def test_a_written_file_and_then_its_name_are_synced(tmp_path, monkeypatch):
     Configuration(mysql(tmp_path), "a").save_inherited(tmp_path, {})
     assert synced == [(path.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
     assert path.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("cause", [ssl.SSLError("bad certificate"), ConnectionRefusedError()])
+async def test_a_failed_handshake_is_told_from_a_stopped_server(tmp_path, monkeypatch, cause):
+    monkeypatch.setattr(socket, "create_connection", Mock(side_effect=cause))
+    with pytest.raises(Unavailable) as raised:
+        await Connections(mysql(tmp_path)).query("127.0.0.1:1", "SELECT 1")
+    assert tls_failed(raised.value) == isinstance(cause, ssl.SSLError)
