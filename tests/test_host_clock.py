@@ -4,7 +4,6 @@ import os
 from types import SimpleNamespace
 
 import pytest
-from mypy import api as mypy
 
 from coord import host_clock
 from coord.client.ownership import Ownership
@@ -174,6 +173,8 @@ def test_a_setting_that_names_no_clock_is_an_error(machine, setting):
 
 @pytest.mark.slow
 def test_the_type_checker_keeps_the_two_kinds_of_time_apart(tmp_path):
+    from mypy import api as mypy  # --fast runs without it.
+
     right = ["own = own + 5", "print(own - own > 5, wait <= wait - 5)", "own = max(own, own)"]
     wrong = ["own = wait", "own = wait + 5", "print(own < wait)", "print(own - wait > 5)"]
     head = ["from coord.interfaces import MemberMs, NodeMs", "own, wait = MemberMs(1), NodeMs(1)"]

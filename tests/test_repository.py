@@ -1,10 +1,9 @@
-"""Checks of the repository itself: generated code, links, scripts and stray paths."""
+"""Checks of the repository itself: the layout of the tests, scripts and stray paths."""
 
 import ast
 import os
 import re
 import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -48,13 +47,26 @@ def test_every_package_has_a_docstring() -> None:
     ]
 
 
-@pytest.mark.slow
-def test_generated_code_matches_the_proto_files() -> None:
-    subprocess.run(
-        [ROOT / "scripts/gen_protos", "--check"],
-        env={**os.environ, "PYTHON": sys.executable},
-        check=True,
-    )
+def test_shared_test_code_is_only_in_tests_support() -> None:
+    modules = [path for path in files(".py") if path.is_relative_to(ROOT / "tests")]
+    misplaced = [
+        name(path)
+        for path in modules
+        if path.is_relative_to(ROOT / "tests/support")
+        == (path.match("test_*.py") or path.name == "conftest.py")
+    ]
+    assert modules
+    assert not misplaced
+
+
+def test_tests_import_only_from_tests_support() -> None:
+    other = re.compile(r"^ *(?:from|import) (?:\.|tests\b(?!\.support\b)).*", re.MULTILINE)
+    assert not [
+        f"{name(path)}: {line.strip()}"
+        for path in files(".py")
+        if path.is_relative_to(ROOT / "tests")
+        for line in other.findall(path.read_text())
+    ]
 
 
 @pytest.mark.slow

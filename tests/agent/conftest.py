@@ -9,7 +9,6 @@ import pytest
 
 from tests.support import processes
 from tests.support.agent.group import LONG, AgentGroup, SharedCluster
-from tools.polling import eventually
 
 
 @pytest.fixture(scope="session")
@@ -32,11 +31,6 @@ def agent_group(cluster: SharedCluster, tmp_path: Path) -> Any:
             await group.close()
 
     return open_group
-
-
-@pytest.fixture
-def until() -> Any:
-    return eventually
 
 
 @pytest.fixture

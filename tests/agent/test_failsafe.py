@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.links import GrpcLinks
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
@@ -130,7 +130,7 @@ async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, 
 async def test_a_random_incarnation_is_handed_to_the_next_agent():
     """It is random here because a cluster of the same name has the same member on this host."""
     cluster_id, rng = f"cluster-{os.getpid()}", SystemRandomSource()
-    namesake = Incarnation(cluster_id, "g", "a", rng)
+    namesake = FailsafeIncarnation(cluster_id, "g", "a", rng)
     listeners, endpoint = [], None
     for _ in range(2):
         links = GrpcLinks("g", "a", Addresses("127.0.0.1"), rng, lambda *_: "")

@@ -12,7 +12,6 @@ from unittest import mock
 
 import pytest
 import uvloop
-from starlette.concurrency import run_in_threadpool
 
 import coord
 import coord.testing
@@ -95,6 +94,8 @@ async def own_executor(job):
 
 
 async def starlette_pool(job):
+    from starlette.concurrency import run_in_threadpool  # --fast runs without it.
+
     await run_in_threadpool(job.block)
 
 

@@ -12,6 +12,8 @@ from tools.bench.publish.pages import PAGE, render
 from tools.bench.publish.parts import Part, load_records, save_record
 from tools.bench.systems.etcd import install
 
+pytestmark = pytest.mark.slow
+
 
 def make_record(results, *, quick=False, etcd="3.5.16"):
     context = {"date": "2026-01-01", "commit": "abc", "machine": "two cores", "quick": quick}
@@ -47,7 +49,6 @@ def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tm
         prepare(tmp_path, quick=True)
 
 
-@pytest.mark.slow
 async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
     earlier = make_record({"rss_mb": 71})
     save_record(tmp_path, "idle", earlier)
@@ -56,7 +57,6 @@ async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
     assert "does not accept --members" in (tmp_path / "idle.log").read_text()
 
 
-@pytest.mark.slow
 def test_the_newest_etcd_is_chosen(tmp_path, monkeypatch):
     for folder, version in (
         ("path", "3.4.23"),

@@ -71,6 +71,7 @@ def test_programs_names_the_directory_of_the_tools(tmp_path):
         mariadb(tmp_path, programs=str(tmp_path))
 
 
+@pytest.mark.slow
 @needs_mariadb
 async def test_check_names_the_obstacles_in_included_option_files(tmp_path):
     (tmp_path / "my.cnf").write_text(f"!include {tmp_path}/more.cnf\n")
