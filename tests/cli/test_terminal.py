@@ -139,6 +139,7 @@ def test_word_wider_than_the_terminal_is_not_broken():
 WORDS = st.lists(st.text("ab-9[/]:队é", min_size=1, max_size=18), max_size=5).map(" ".join)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=50)
 @given(st.lists(st.tuples(*[WORDS] * 4), max_size=3), st.integers(40, 120))
 def test_a_table_fits_and_keeps_every_word(rows, width):

@@ -83,6 +83,7 @@ def test_transition_without_successor_has_no_term(coordctl, node) -> None:
     assert last == "payments  a -> nobody, closed: the member left; no member is eligible"
 
 
+@pytest.mark.slow
 def test_resuming_on_another_node_neither_skips_nor_repeats(coordctl, node, second_node) -> None:
     node.responses["Watch"] = second_node.responses["Watch"] = [
         [message(7, complete=True, groups=[group("a", 1)]), grpc.StatusCode.UNAVAILABLE],

@@ -97,6 +97,7 @@ async def test_joining_times_out_without_a_majority() -> None:
                 pass
 
 
+@pytest.mark.slow
 async def test_joining_skips_an_unresponsive_node() -> None:
     async with FakeCluster() as cluster:
         await cluster.nodes[0].stop()

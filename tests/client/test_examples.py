@@ -10,6 +10,8 @@ import coord
 from coord.client import aio, discovery, sync
 from tests.support.client.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("module", [aio, discovery, sync], ids=lambda module: module.__name__)
 def test_docstring_examples(

@@ -99,6 +99,7 @@ def test_a_forked_child_is_never_primary(threaded_cluster: FakeCluster) -> None:
         assert first.is_primary()
 
 
+@pytest.mark.slow
 def test_a_client_needs_no_asyncio_either(threaded_cluster: FakeCluster) -> None:
     with (
         member(threaded_cluster, address="a:9000") as first,

@@ -16,6 +16,8 @@ from tests.support.client.fake_cluster import TIMEOUT_S
 from tests.support.client.programs import Programs
 from tools.polling import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def threads():
@@ -72,7 +74,6 @@ def test_close_ends_the_waits_of_other_threads(threaded_cluster, join, threads):
     assert list(unfinished) == []
 
 
-@pytest.mark.slow
 def test_a_switchover_waits_for_the_work_and_the_work_starts_again(threaded_cluster, join, threads):
     events, may_return = queue.Queue(), threading.Event()
 
@@ -98,7 +99,6 @@ def test_a_switchover_waits_for_the_work_and_the_work_starts_again(threaded_clus
     running.result(TIMEOUT_S)
 
 
-@pytest.mark.slow
 def test_stop_is_set_before_the_lease_ends(threaded_cluster, join, threads):
     threaded_cluster.lease_ms = 2000
     still_primary = queue.Queue()
@@ -117,7 +117,6 @@ def test_stop_is_set_before_the_lease_ends(threaded_cluster, join, threads):
 FAILURES = [ValueError, StopIteration, GeneratorExit, KeyboardInterrupt, asyncio.CancelledError]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failure", FAILURES)
 def test_a_standby_takes_over_when_callbacks_raise(join, failure):
     def fail(grant):
@@ -127,7 +126,6 @@ def test_a_standby_takes_over_when_callbacks_raise(join, failure):
     assert join("b").until_primary(timeout_ms=5_000).term > 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failure", [*FAILURES, SystemExit])
 def test_a_standby_takes_over_when_the_work_raises(join, threads, failure):
     def fail(grant, stop):
@@ -139,7 +137,6 @@ def test_a_standby_takes_over_when_the_work_raises(join, threads, failure):
     assert not running.done()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", ["step_down", "close"])
 @pytest.mark.parametrize("caller", ["on_promote", "on_demote", "work"])
 def test_the_member_does_not_wait_for_its_caller(join, threads, caller, method):
@@ -162,7 +159,6 @@ def test_the_member_does_not_wait_for_its_caller(join, threads, caller, method):
     standby.until_primary(timeout_ms=5_000)
 
 
-@pytest.mark.slow
 def test_a_hanging_on_at_risk_does_not_delay_on_demote(threaded_cluster, join):
     threaded_cluster.lease_ms = 900
     demoted = threading.Event()
@@ -205,7 +201,6 @@ def test_a_coroutine_from_a_lambda_is_run(join):
     assert stopped == [1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "status", "message", "released"),
     [
@@ -233,7 +228,6 @@ def test_the_process_ends(threaded_cluster, tmp_path, statement, status, message
     assert bool(threaded_cluster.count("close") + threaded_cluster.count("released")) == released
 
 
-@pytest.mark.slow
 def test_the_release_waits_for_a_running_on_at_risk(threaded_cluster, join, threads):
     threaded_cluster.lease_ms = 3000
     at_risk, demoted, may_return = threading.Event(), threading.Event(), threading.Event()
@@ -258,7 +252,6 @@ def test_the_release_waits_for_a_running_on_at_risk(threaded_cluster, join, thre
     stepping_down.result(TIMEOUT_S)
 
 
-@pytest.mark.slow
 def test_a_slow_on_demote_finishes_before_the_process_exits(threaded_cluster):
     threaded_cluster.release_timeout_ms = 100
     source = """

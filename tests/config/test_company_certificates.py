@@ -146,6 +146,7 @@ async def test_files_work_on_every_port(tmp_path, case):
     assert TlsFiles.read(tls.ca, tls.cert, tls.key).find_problem() == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", REFUSED)
 def test_unusable_files_are_refused_with_the_reason(tmp_path, reason):
     with pytest.raises(ConfigError, match=reason):

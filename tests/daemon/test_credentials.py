@@ -126,6 +126,7 @@ async def test_a_swapped_symbolic_link_is_followed(node):
         assert node.loaded[-1].identity.cert == (node.folder / version / "n1.crt").read_bytes()
 
 
+@pytest.mark.slow
 async def test_files_are_read_outside_the_event_loop(node, monkeypatch):
     threads, read_bytes = set(), Path.read_bytes
     renew(node.folder, "n1")

@@ -264,6 +264,7 @@ def test_every_setting_holds_on_every_path(replicas, obstacle, path):
         assert s.group.slots[0] == before, "demoted for a successor that is refused"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_every_setting_holds_for_rebalancing(replicas, obstacle):
     s = pair(replicas, obstacle, slots=4)
@@ -274,6 +275,7 @@ def test_every_setting_holds_for_rebalancing(replicas, obstacle):
     assert s.state.highest_term == term
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [*LOSSES, unhealthy, timed_out_release, drain, switchover])
 @pytest.mark.parametrize(
     ("spec", "b", "c", "winner"),
@@ -476,6 +478,7 @@ def forced_failover(s):
         requests.failover(s.view, "g", 0, "b", now=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [*LOSSES, *AUTOMATIC, *ORDERED, forced_failover])
 def test_capacity_holds_on_every_path(replicas, path):
     s = full_pair(replicas)
@@ -521,6 +524,7 @@ def test_max_moves_bounds_drains_and_removals(replicas, path):
 # ---- size ----
 
 
+@pytest.mark.slow
 def test_the_largest_group_fails_over_and_is_deleted(monkeypatch):
     monkeypatch.setattr("coord.core.invariants.check", lambda state: [])  # Too slow for each step.
     s = Service(Replicas(1), name="g" * 128, slots=SLOTS_MAX, max_failovers=1)
@@ -541,6 +545,7 @@ def test_the_largest_group_fails_over_and_is_deleted(monkeypatch):
     assert s.name not in s.state.groups
 
 
+@pytest.mark.slow
 def test_explaining_a_large_group_does_not_plan_every_slot(replicas, monkeypatch):
     s = Service(replicas, slots=1000)
     s.join("a")

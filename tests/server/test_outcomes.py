@@ -71,6 +71,7 @@ async def test_a_command_that_timed_out_unsent_is_never_applied(disconnects):
         assert "g" in node.state.groups
 
 
+@pytest.mark.slow
 async def test_one_callers_timeout_does_not_end_another_call_with_the_same_id():
     async with running() as cluster:
         await cluster.lose_leader()

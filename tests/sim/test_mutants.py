@@ -54,6 +54,7 @@ def test_the_mutant_is_detected(name: str) -> None:
     assert outcome.result.violations
 
 
+@pytest.mark.slow
 def test_a_mutation_is_undone_afterwards() -> None:
     (mutant,) = select_mutants(["released-term-resumed"])
     with apply_mutant(mutant):

@@ -70,6 +70,7 @@ def set_addresses(node: FakeNode, *addresses: str) -> None:
         node.state.sessions[handle] = replace(node.state.sessions[handle], address=address)
 
 
+@pytest.mark.slow
 async def test_primary_address_and_port_resolve_with_zero_ttl() -> None:
     async with serving_dns() as port:
         port.node.add_group("payments", "a", "b", owner="a")
@@ -143,6 +144,7 @@ async def test_other_names_are_refused_not_looked_up() -> None:
         assert answer.rcode() == dns.rcode.REFUSED
 
 
+@pytest.mark.slow
 async def test_long_response_is_truncated_on_udp_and_complete_on_tcp() -> None:
     async with serving_dns() as port:
         port.node.add_group("search", *(f"member-{number}" for number in range(100)))
@@ -207,6 +209,7 @@ async def test_idle_connections_do_not_lock_out_a_resolver():
         assert answer.rcode() == dns.rcode.NXDOMAIN
 
 
+@pytest.mark.slow
 async def test_pipelined_questions_are_answered_up_to_a_limit():
     framed = len(QUERY).to_bytes(2, "big") + QUERY
     async with serving_dns() as port:

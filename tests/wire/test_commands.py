@@ -44,6 +44,7 @@ def any_of(hint: Any) -> st.SearchStrategy[Any]:
     return plain[hint]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind is not Renew])
 def test_every_command_survives_a_round_trip(kind: type[Command]) -> None:
     @settings(max_examples=20, deadline=None)

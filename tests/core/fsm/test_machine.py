@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from coord.core.commands import (
     AskedRelease,
     AskRelease,
@@ -223,6 +225,7 @@ def test_the_same_request_has_one_effect_and_one_answer(cluster):
     assert cluster.request(other).error == "AlreadyExists"
 
 
+@pytest.mark.slow
 def test_remembered_requests_are_bounded(cluster):
     for number in range(REQUESTS_KEPT + 10):
         apply(cluster.state, LogIndex(number + 100), Note(request_id=f"r{number}"))

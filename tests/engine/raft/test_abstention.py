@@ -53,6 +53,7 @@ def assert_recovers(cluster):
     assert len({member.state for member in cluster.members.values()}) == 1
 
 
+@pytest.mark.slow
 @fails_without(abstention=VOTES_ANYWAY)
 def test_no_leader_is_elected_without_an_entry_that_a_voter_lost():
     for size, damaged, stopped in [(3, [1], [0]), (3, [0], [1]), (5, [0, 1], [2])]:

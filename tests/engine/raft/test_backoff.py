@@ -127,6 +127,7 @@ def test_machines_that_die_silently_cause_no_backoff(seed):
         assert backoffs(cluster) == {0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("lease_ms", "backoff_ms"), [(None, 600), (3000, 600), (1000, 116), (500, 0)]
@@ -141,6 +142,7 @@ def test_the_backoff_is_bounded_and_fits_the_shortest_lease(seed, lease_ms, back
     assert failover_s(cluster) < 0.42 + backoff_ms / 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_backoff_ends_after_a_stable_period(seed):
     cluster = settled(seed)

@@ -1,5 +1,7 @@
 """PreVote and leader stickiness."""
 
+import pytest
+
 from coord.core.ids import NodeName
 from coord.engine.interface import RaftRole
 from coord.engine.raft.election import Elections, PreVote
@@ -91,6 +93,7 @@ def test_only_the_leader_can_ask_a_node_to_take_over() -> None:
     assert node.engine.status().role is RaftRole.CANDIDATE
 
 
+@pytest.mark.slow
 @fails_without(
     priority=[(Elections, "_pre_vote_is_recent", lambda _: False)],
     yielding=[(Elections, "_cancel_campaign", nothing)],

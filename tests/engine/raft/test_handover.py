@@ -177,6 +177,7 @@ def test_a_stall_of_the_process_is_not_blamed_on_the_disk(stalls_s):
     assert engine.status().disk is DiskGrade.HEALTHY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free", [LIMIT - 1, FULL])
 def test_a_low_leader_hands_over_to_a_node_with_space(free):
     cluster = Disks(5)
@@ -219,6 +220,7 @@ def test_a_handover_that_fails_is_repeated_with_backoff(monkeypatch):
     assert len(attempts) == 4
 
 
+@pytest.mark.slow
 @fails_without(deferral=[(Handover, "has_better_candidate", nothing)])
 def test_a_healthy_node_wins_the_election():
     for seed in range(4):

@@ -149,6 +149,7 @@ def test_a_request_that_was_sent_ahead_is_dropped_with_the_leadership():
     assert cluster.applied_anywhere == {b"later"}
 
 
+@pytest.mark.slow
 def test_a_joining_node_is_filled_over_a_slow_link():
     cluster = Lagging(snapshot_bytes=MB)
     new = cluster.join("n4")

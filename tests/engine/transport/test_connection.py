@@ -28,6 +28,7 @@ def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "SILENT_TICKS", 1_000_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fragments", [False, True])
 async def test_messages_arrive_in_order_except_that_small_ones_pass_fragments(fragments) -> None:
     async with pair() as (one, two):

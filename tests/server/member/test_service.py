@@ -279,6 +279,7 @@ async def test_too_many_heartbeats_in_one_message_end_the_stream(serving: Any) -
         assert env.node.heartbeats_received == 0
 
 
+@pytest.mark.slow
 async def test_one_connection_carries_a_bounded_number_of_sessions(serving: Any) -> None:
     async with serving() as env:
         stream = env.connect()
@@ -312,6 +313,7 @@ async def test_an_invalid_message_ends_the_stream_with_an_error(
         assert await call.code() == grpc.StatusCode.INVALID_ARGUMENT
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_is_disconnected_and_keeps_its_session(
     serving: Any,
 ) -> None:

@@ -205,6 +205,7 @@ async def test_a_change_that_is_still_queued_when_the_node_stops_is_not_executed
         await stopping
 
 
+@pytest.mark.slow
 async def test_an_error_right_after_a_streams_first_reply_is_delivered(serving):
     async with serving() as env:
         env.node.create("payments")

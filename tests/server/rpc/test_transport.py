@@ -35,6 +35,7 @@ async def test_an_invalid_first_message_is_reported_when_it_comes_with_the_heade
             assert await call.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
+@pytest.mark.slow
 async def test_oversized_headers_are_refused(serving):
     async with serving() as env:
         padding = (("x-padding", "x" * HEADERS_MAX),)
