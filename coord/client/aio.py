@@ -186,8 +186,8 @@ class Member(MemberAliases):
         )
 
     def is_primary(self, slot: int = 0) -> bool:
-        """Whether this process owns the slot right now. Reads the clock on every call and fails
-        closed. Always false in a forked child. Thread-safe."""
+        """Whether this process owns the slot right now. Each call compares the clock with the
+        lease's deadline, without asking a node. Always false in a forked child. Thread-safe."""
         return self.term(slot) is not None
 
     def term(self, slot: int = 0) -> int | None:

@@ -18,7 +18,7 @@ class Grant:
     slot: int
     term: int
     why: str = field(default="", compare=False)
-    """The reason, in on_demote and on_at_risk."""
+    """In `on_demote` and `on_at_risk`: why the role has ended or is at risk, as text for a log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,9 @@ class MemberStatus:
     role: str
     """"primary", "standby", or "" without a live session."""
     state: str
-    """"live", "queued", "refused", "lost", "left"."""
+    """"live": it has a session. "queued": its next session is waiting for that one to end.
+    "refused": its session is no longer renewed. "left": it closed its session or was removed.
+    "lost": its session ended in another way."""
     address: str = ""
     zone: str = ""
     region: str = ""
@@ -68,6 +70,7 @@ class Change:
     deleted: bool = False
 
     def primary(self, slot: int = 0) -> Primary | None:
+        """The slot's owner, or None if it has none."""
         return self.primaries.get(slot)
 
 

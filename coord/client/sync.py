@@ -196,8 +196,8 @@ class Member(SyncMemberAliases):
             self.close()  # The caller may exit next, so the slot has to be released by then.
 
     def is_primary(self, slot: int = 0) -> bool:
-        """Whether this process owns the slot right now. Reads the clock on every call, never
-        blocks, and fails closed. Always false in a forked child."""
+        """Whether this process owns the slot right now. Each call compares the clock with the
+        lease's deadline, and never blocks. Always false in a forked child."""
         return self._member.is_primary(slot)
 
     def term(self, slot: int = 0) -> int | None:

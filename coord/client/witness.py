@@ -29,7 +29,8 @@ REPLY_BYTES_MAX = 1 << 16
 
 
 async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
-    """Sends the request named `question`, with `facts` as its arguments, and returns the reply.
+    """Sends a request to the agent whose control socket is at the path `socket`, and returns the
+    reply. `question` names the request, such as "status", and `facts` are its arguments.
 
     Raises the error that the agent returns, or Unavailable if it does not reply.
     """

@@ -36,10 +36,12 @@ class SyncMode(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replication:
+    """How a member replicates its data. Pass it to `Member.report`."""
+
     state: ReplicationState
     sync: SyncMode = SyncMode.UNKNOWN
     timeline: int = 0
-    """PostgreSQL's; 0: none."""
+    """PostgreSQL's timeline, or 0 if there is none."""
     lag: int | None = None
     """What the primary has and this standby has not applied, in units of progress."""
     lag_ms: int | None = None
@@ -59,7 +61,7 @@ class Replication:
         return f"it does not replicate ({self.state.name.lower()}){detail}"
 
     def summary(self) -> str:
-        """Such as "streaming, sync, timeline 2, lag 0"."""
+        """The status as one line, such as "streaming, sync, timeline 2, lag 0"."""
         parts = [self.state.name.lower()]
         if self.sync:
             parts.append(self.sync.name.lower())

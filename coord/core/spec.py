@@ -75,8 +75,9 @@ class GroupSpec:
     )
     lease_ms: int = _setting(
         0,
-        "A session expires after this long without a heartbeat. 0 selects the cluster's default. "
-        "A change applies only to sessions that are opened later.",
+        "A session expires after this long without a heartbeat. 0 selects lease_default of "
+        "[timing]; any other value must be from 200ms to lease_max. A change applies only to "
+        "sessions that are opened later.",
         minimum=LEASE_MIN_MS,
     )
     failover: FailoverMode = _setting(

@@ -78,7 +78,8 @@ class Fence:
         self._in_flight: Counter[int] = Counter()
 
     def enter(self, term: int | None) -> None:
-        """Raises StaleTerm."""
+        """Records that a request under this term has begun. Raises StaleTerm if a newer term has
+        been seen. Wait until `is_clear` before the request writes."""
         term = require_term(self.resource, term)
         with MUTEX:
             if term < self.newest:
@@ -87,6 +88,7 @@ class Fence:
             self._in_flight[term] += 1
 
     def leave(self, term: int) -> None:
+        """Records that a request has ended. Call it once for each `enter` that returned."""
         with MUTEX:
             self._in_flight[term] -= 1
             if not self._in_flight[term]:

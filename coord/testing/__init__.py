@@ -13,7 +13,8 @@ conftest.py, the fixture `coord_cluster` gives each test its own.
         with coord.sync.Member("payments", "a", endpoints=coord_cluster.endpoints) as member:
             member.until_primary()
 
-Only the fixture needs pytest. PYTEST_DONT_REWRITE lets conftest.py also import this package.
+Only the fixture needs pytest. conftest.py may also import this package: the word
+PYTEST_DONT_REWRITE, here in its docstring, keeps pytest from warning about that.
 """
 
 from importlib import import_module
