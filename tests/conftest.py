@@ -5,6 +5,7 @@ or servers as processes, takes more than about a third of a second (a second for
 parameters), or uses a package that the extra `test` lacks.
 """
 
+import gc
 import re
 
 import pytest
@@ -33,6 +34,11 @@ def pytest_ignore_collect(collection_path, config):
     if config.getoption("fast") and collection_path.match("test_*.py"):
         return bool(SLOW_MODULE.search(collection_path.read_text())) or None
     return None
+
+
+def pytest_collection_finish():
+    """Spares every later garbage collection the objects of thousands of collected tests."""
+    gc.freeze()
 
 
 def pytest_runtest_setup(item):
