@@ -32,7 +32,8 @@ from tools.bench.systems.registry import (
 )
 
 PROCESSES = 4
-JOINING_PER_S = 30
+JOINING_PER_S = 20
+"""Each member makes three TLS handshakes. A higher rate saturates two cores before any fault."""
 STALL, STALL_S = "stalled", 4.0
 SETTLE_S = 90.0
 """The timeout for all members to become primary."""
