@@ -1,4 +1,4 @@
-"""The option --fast, and the markers that it selects by.
+"""The option --fast, the markers that it selects by, and the order of the tests.
 
 `needs` is explained in tests/support/requirements.py. `slow` marks a test that starts nodes, agents
 or servers as processes, takes more than about a third of a second (a second for all its
@@ -36,9 +36,20 @@ def pytest_ignore_collect(collection_path, config):
     return None
 
 
+def pytest_collection_modifyitems(items):
+    """Puts the files with long tests first, so that no worker still runs one at the end."""
+
+    def files_with(*markers):
+        return {item.path for item in items if any(map(item.get_closest_marker, markers))}
+
+    servers, slow = files_with("needs", "databases"), files_with("slow")
+    items.sort(key=lambda item: (item.path not in servers, item.path not in slow))
+
+
 def pytest_collection_finish():
-    """Spares every later garbage collection the objects of thousands of collected tests."""
+    """Collects garbage less often, and never among the objects of the collected tests."""
     gc.freeze()
+    gc.set_threshold(50_000, 10, 10)
 
 
 def pytest_runtest_setup(item):

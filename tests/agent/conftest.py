@@ -11,7 +11,7 @@ from tests.support import processes
 from tests.support.agent.group import LONG, AgentGroup, SharedCluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
     cluster = SharedCluster(tmp_path_factory.mktemp("nodes"))
     yield cluster

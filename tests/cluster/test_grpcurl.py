@@ -74,26 +74,29 @@ async def run(route: Route, *arguments: str, **request: object) -> str:
 
 
 @pytest.mark.parametrize("kind", ROUTES)
-async def test_reflection_health_unary_calls_and_error_details(tmp_path: Path, kind: str) -> None:
+async def test_unary_calls_and_streams(tmp_path: Path, kind: str) -> None:
     async with open_route(tmp_path, kind) as route:
-        services = {f"coord.api.v1.{name}Service" for name in ("Admin", "Discovery", "Member")}
-        assert services | {"grpc.health.v1.Health"} <= set((await run(route, "list")).split())
-        described = await run(route, "describe", "coord.api.v1.MemberService")
-        assert "rpc Session ( stream .coord.api.v1.SessionRequest )" in described
-        assert '"SERVING"' in await run(route, "grpc.health.v1.Health/Check")
-        assert json.loads(await run(route, GET_PRIMARY, group="payments"))["header"]["leader"]
-
-        error = await run(route, GET_PRIMARY, group="ledger")
-        assert "Code: NotFound" in error
-        assert "google.rpc.ErrorInfo" in error
-        assert '"domain": "coord"' in error
-        assert "Code: PermissionDenied" in await run(route, "coord.api.v1.AdminService/Pause")
+        await check_reflection_health_unary_calls_and_error_details(route)
+        await check_a_session_becomes_primary_and_a_watch_sees_it(route)
 
 
-@pytest.mark.parametrize("kind", ROUTES)
-async def test_a_session_becomes_primary_and_a_watch_sees_it(tmp_path: Path, kind: str) -> None:
+async def check_reflection_health_unary_calls_and_error_details(route: Route) -> None:
+    services = {f"coord.api.v1.{name}Service" for name in ("Admin", "Discovery", "Member")}
+    assert services | {"grpc.health.v1.Health"} <= set((await run(route, "list")).split())
+    described = await run(route, "describe", "coord.api.v1.MemberService")
+    assert "rpc Session ( stream .coord.api.v1.SessionRequest )" in described
+    assert '"SERVING"' in await run(route, "grpc.health.v1.Health/Check")
+    assert json.loads(await run(route, GET_PRIMARY, group="payments"))["header"]["leader"]
+
+    error = await run(route, GET_PRIMARY, group="ledger")
+    assert "Code: NotFound" in error
+    assert "google.rpc.ErrorInfo" in error
+    assert '"domain": "coord"' in error
+    assert "Code: PermissionDenied" in await run(route, "coord.api.v1.AdminService/Pause")
+
+
+async def check_a_session_becomes_primary_and_a_watch_sees_it(route: Route) -> None:
     async with (
-        open_route(tmp_path, kind) as route,
         grpcurl(route, "coord.api.v1.DiscoveryService/Watch") as watch,
         grpcurl(route, SESSION) as session,
     ):

@@ -4,6 +4,7 @@ import json
 import re
 import sys
 import tomllib
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -100,10 +101,11 @@ async def test_the_sidecar_fails_over_before_the_lease_expires(
 ) -> None:
     files = of_kind("payments.yaml", "ConfigMap")["data"]
     settings = f'[[group]]\nname = "payments"\nlease = "{LEASE_S:g}s"\n'
-    async with LocalCluster(tmp_path / "nodes", nodes=1, settings=settings) as cluster:
-        first = await Pod(tmp_path / "a", files, cluster).start()
+    cluster = LocalCluster(tmp_path / "nodes", nodes=1, settings=settings)
+    async with cluster, AsyncExitStack() as cleanup:
+        first = await Pod(tmp_path / "a", files, cluster).start(cleanup)
         await until(first.is_primary)
-        second = await Pod(tmp_path / "b", files, cluster).start()
+        second = await Pod(tmp_path / "b", files, cluster).start(cleanup)
         await until((tmp_path / "b/service.log").read_text)
         first.service.kill()
         await until(second.is_primary)
@@ -121,21 +123,29 @@ class Pod:
         (folder / "agent.toml").write_text(agent)
         (folder / "service.py").write_text(files["service.py"])
 
-    async def start(self) -> "Pod":
+    async def start(self, cleanup: AsyncExitStack) -> "Pod":
         folder, endpoints = self.folder, self._cluster.endpoints
-        await spawn(
+        agent = await spawn(
             *(sys.executable, "-m", "coord.agent.main", "--config", str(folder / "agent.toml")),
             log=folder / "agent.log",
         )
+        cleanup.push_async_callback(terminate, agent)
         # As the startup probe does.
         await until(lambda: (folder / "agent.sock").exists())
         variables = (f"POD_NAME={folder.name}", f"COORD_WITNESS={folder / 'agent.sock'}")
         program = ("/usr/bin/env", *variables, sys.executable, str(folder / "service.py"))
         self.service = await spawn(*program, log=folder / "service.log", endpoints=endpoints)
+        cleanup.push_async_callback(terminate, self.service)
         return self
 
     def is_primary(self) -> bool:
         return "working" in (self.folder / "service.log").read_text()
+
+
+async def terminate(process) -> None:
+    with suppress(ProcessLookupError):
+        process.terminate()
+    await process.wait()
 
 
 until = partial(eventually, timeout_s=LEASE_S)
