@@ -143,19 +143,25 @@ class Finding(NamedTuple):
     """One error or warning in a configuration file."""
 
     line: int
-    """0: no particular line."""
+    """The line in the file, or 0 if the finding concerns no particular line."""
     path: str
     """The key's full name: "timing.heartbeat", "node[n2].peer". Empty: the file as a whole."""
     message: str
+    """What is wrong."""
     suggestion: str = ""
+    """How to correct it. Empty if there is no suggestion."""
 
 
 class ConfigError(Fatal):
+    """A configuration is invalid, or a file that it names is unusable. The SDK also raises it
+    where gRPC cannot work: after a fork of a process that was using gRPC, or under gevent."""
+
     code = "INVALID_ARGUMENT"
 
     def __init__(self, message: str, *, findings: Sequence[Finding] = (), **facts: object) -> None:
         super().__init__(message, **facts)
         self.findings = tuple(findings)
+        """A `Finding` for each problem in the file. Empty if the message is the only detail."""
 
 
 class StorageError(Fatal):

@@ -313,12 +313,15 @@ class Client:
     def primary(
         self, group: str, slot: int = 0, *, key: str = "", local: bool = False
     ) -> Primary | None:
+        """See `coord.Client.primary`."""
         return self._calls.run(self._client.primary(group, slot, key=key, local=local))
 
     def members(self, group: str) -> list[MemberStatus]:
+        """See `coord.Client.members`."""
         return self._calls.run(self._client.members(group))
 
     def check_term(self, group: str, term: int, slot: int = 0) -> bool:
+        """See `coord.Client.check_term`."""
         return self._calls.run(self._client.check_term(group, term, slot))
 
     def watch(self, group: str | None = None) -> Generator[Change, None, None]:

@@ -18,6 +18,8 @@ from coord.net.sockets import ALL_INTERFACES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
+    """The [cluster] section of cluster.toml."""
+
     name: str
     """Display name, used in status output, the dashboard and metrics."""
     id: str
@@ -112,6 +114,8 @@ class Latencies:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timing:
+    """The [timing] section of cluster.toml."""
+
     heartbeat_ms: int = 0
     """Interval between a member's heartbeats. 0: a third of the session's lease."""
     election_min_ms: int = 200
@@ -131,6 +135,8 @@ class Timing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Storage:
+    """The [storage] section of cluster.toml."""
+
     dir: Path
     """Has one subdirectory for each node on this host; see `Config.data_dir`."""
     snapshot_every: int = 50_000
@@ -185,6 +191,8 @@ class Client:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
+    """The contents of cluster.toml, as `load` and `parse` return them."""
+
     cluster: Cluster
     nodes: tuple[NodeConfig, ...]
     timing: Timing = field(default_factory=Timing)
@@ -197,7 +205,7 @@ class Config:
     """Settings that are valid but probably unintended."""
 
     def node(self, name: str) -> NodeConfig:
-        """Raises ConfigError if the file has no such node."""
+        """Returns the node with this name. Raises ConfigError if the file has no such node."""
         for node in self.nodes:
             if node.name == name:
                 return node
@@ -222,13 +230,15 @@ class Config:
 
 @accept_old_keywords
 def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
-    """A digest of the cluster id, the voter set and the clock drift. Nodes below feature level 4
-    refuse a peer with another digest; newer nodes compare `nodes_digest` with each other.
+    """Returns a SHA-256 digest by which nodes notice that their files disagree on the cluster id,
+    the names of the voting nodes or `max_clock_drift`. Nodes below feature level 4 (see
+    docs/reference/compatibility.md) refuse a peer with another digest. Newer nodes compare a
+    digest of the names alone with each other.
 
     All other settings (addresses, leases, election timeouts) are left out, so that the files can be
-    changed one at a time. `initial_nodes` are the nodes that the cluster was bootstrapped
-    with, if the file now lists others. After the first membership change the log defines the voter
-    set, and the files' node lists are no longer compared.
+    changed one at a time. If the file no longer lists the nodes with which the cluster first
+    started, pass their names as `initial_nodes`. Once a node has been added or removed, the log
+    says which nodes vote, and the lists in the files are no longer compared.
     """
     names = sorted(initial_nodes or (node.name for node in config.nodes))
     parts = (config.cluster.id, str(config.timing.max_clock_drift_ppm), *names)

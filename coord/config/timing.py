@@ -87,8 +87,8 @@ class TimingReport(TimingReportAliases):
 
 
 def check(config: Config, groups: Sequence[tuple[GroupName, GroupSpec]]) -> TimingReport:
-    """Returns the report if all constraints hold. Otherwise raises ConfigError with each
-    violation."""
+    """Returns the report of `analyze_timing` if all timing constraints hold. Otherwise raises
+    ConfigError with a finding for each violation."""
     report = analyze_timing(config, groups)
     if report.violations:
         findings = [
@@ -112,7 +112,9 @@ def analyze_timing(
     groups: Sequence[tuple[GroupName, GroupSpec]],
     latencies: Latencies | None = None,
 ) -> TimingReport:
-    """Evaluates every constraint. `latencies` replaces the assumed ones."""
+    """Checks whether the timeouts of `config` and the leases of `groups` (such as
+    `config.groups`) fit together, and computes the failover times. The report lists violated
+    constraints too. `latencies` replaces those that [timing] assumes."""
     latencies = latencies or config.timing.assumed
     default = _LeaseTiming(
         config, latencies, "timing.lease_default", config.timing.lease_default_ms

@@ -13,6 +13,8 @@ DETAIL_BYTES: Final = 1000
 
 
 class ReplicationState(IntEnum):
+    """What a server does with its data, as reported in `Replication.state`."""
+
     STARTING = 1
     """The server accepts no queries: it is down, being copied, or in crash recovery."""
     PRIMARY = 2
@@ -28,6 +30,8 @@ class ReplicationState(IntEnum):
 
 
 class SyncMode(IntEnum):
+    """Whether commits wait for a standby, as reported in `Replication.sync`."""
+
     UNKNOWN = 0
     ASYNC = 1
     SYNC = 2

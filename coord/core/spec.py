@@ -121,7 +121,9 @@ class GroupSpec:
     hold_ms: int = _setting(
         0,
         "After an owner's lease expires, coord waits this much longer before it grants the slot "
-        "again. This protects resources that cannot check terms.",
+        "again, so that late writes to a resource that cannot check terms can end first. It "
+        "lengthens such a failover by this time. A switchover does not wait, because the owner "
+        "confirms that it has stopped.",
     )
     release_timeout_ms: int = _setting(
         10_000,
@@ -132,7 +134,7 @@ class GroupSpec:
     max_moves: int = _setting(
         0,
         "In an active-active group, at most this many slots move between live members at a time. "
-        "0 sets no limit for the group.",
+        "0 selects 100, and so does any higher value.",
     )
     objective_ms: int = _setting(
         0,
@@ -144,14 +146,17 @@ class GroupSpec:
     )
     resume: bool = _setting(
         False,
-        "A member that reconnects before its old session has ended gets its slots back, with new "
-        "terms, when that session ends.",
+        "If a primary restarts before its old session has ended, it gets its slots back under new "
+        "terms when that session ends, provided that it is eligible. The member needs a state "
+        "file for that: the agent has one, and the SDK takes state_file. Without this setting, "
+        "the successor is chosen as in any failover.",
     )
     probe: str = _setting(
         "",
-        'The leader probes each member\'s address with "ping", "tcp", "http:/PATH" or "grpc". '
-        "Results are shown and recorded with transitions, but never cause a failover. An empty "
-        "value disables probes.",
+        'The leader tests the address of each member, as an aid to diagnosis: "ping" pings its '
+        'host, "tcp" connects to it, "http:/PATH" expects a status of 2xx or 3xx for that path, '
+        'and "grpc" calls the gRPC health service. The result appears in the member list and in '
+        "the record of a failover, but never causes one. An empty value disables probes.",
     )
     failsafe_ms: int = _setting(
         0,

@@ -43,6 +43,7 @@ class TermInterceptor(grpc.aio.ServerInterceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Handler | None]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Handler | None:
+        """gRPC calls this for each request. It adds the term check to the handler."""
         handler = await continuation(handler_call_details)
         if handler is None or handler_call_details.method in self._reading:
             return handler
@@ -79,6 +80,7 @@ class ThreadTermInterceptor(grpc.ServerInterceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Handler | None],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Handler | None:
+        """gRPC calls this for each request. It adds the term check to the handler."""
         handler = continuation(handler_call_details)
         if handler is None or handler_call_details.method in self._reading:
             return handler

@@ -103,6 +103,7 @@ class SQLiteGuard:
             pass
 
     def close(self) -> None:
+        """Closes the connection to the database. The guard cannot be used afterwards."""
         self.connection.close()
 
     @contextmanager

@@ -34,7 +34,7 @@ WsgiApp: TypeAlias = Callable[[dict[str, Any], Callable[..., Any]], Iterable[byt
 
 
 class TermMiddleware:
-    """For ASGI applications."""
+    """Wraps an ASGI application, and checks the term of each request that may write."""
 
     def __init__(self, app: AsgiApp, fences: Fences) -> None:
         self._app = app

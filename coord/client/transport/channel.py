@@ -100,6 +100,8 @@ class Tls:
     key: str | Path | None = None
 
     def credentials(self) -> grpc.ChannelCredentials:
+        """Reads the files and returns credentials for a gRPC channel of your own, which does not
+        notice later changes to them. `Member` and `Client` take the `Tls` object itself."""
         return TlsFiles.read(self.ca, self.cert, self.key).credentials()
 
 

@@ -22,9 +22,13 @@ __all__ = ["IDLE_MS", "INSTALL", "STALE", "AsyncPostgresGuard", "Connection", "P
 class Connection(Protocol):
     """The part of `psycopg.Connection` (psycopg 3) that a wrapper around it has to provide."""
 
-    def execute(self, query: Any, params: Any = None) -> Any: ...
+    def execute(self, query: Any, params: Any = None) -> Any:
+        """Runs one statement and returns its cursor."""
+        ...
 
-    def transaction(self) -> AbstractContextManager[Any]: ...
+    def transaction(self) -> AbstractContextManager[Any]:
+        """Returns a block that is a transaction, or a savepoint inside an open one."""
+        ...
 
 
 AnyConnection = TypeVar("AnyConnection")
