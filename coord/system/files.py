@@ -32,11 +32,12 @@ def write_atomically(
     file = open(temporary, "xb", opener=lambda at, flags: os.open(at, flags, mode))  # noqa: SIM115
     try:
         with file:
-            if owner is not None:
-                os.fchown(file.fileno(), *owner)
             # Only if the umask took something away: some file systems refuse every chmod.
             if mode & ~os.fstat(file.fileno()).st_mode:
                 os.fchmod(file.fileno(), mode)
+            # After the mode, which only the owner may change without CAP_FOWNER.
+            if owner is not None:
+                os.fchown(file.fileno(), *owner)
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
