@@ -28,8 +28,20 @@ A service that writes to external storage should also check terms there: see `co
 """
 
 import os
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from coord import compat
 
 # gRPC's fork handlers crash most forked children once channels are open (measured: 6 of 8). A
 # member's child does not need its parent's channels and is never primary. gRPC reads this variable
 # on its first import, which the modules of this package do after this line.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+if not TYPE_CHECKING:  # Type checkers would accept every name.
+
+    def __getattr__(name: str) -> object:
+        """Finds a module by its old path, which importing the SDK used to make available."""
+        if f"{__name__}.{name}" not in compat.MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return import_module(f"{__name__}.{name}")

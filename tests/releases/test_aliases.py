@@ -112,3 +112,9 @@ def test_every_alias_is_documented():
     aliases += map(attribute_aliases, ATTRIBUTES)
     names = {name for pairs in aliases for pair in pairs.items() for name in pair}
     assert names <= set(re.findall(r"[\w.]+", table))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("old", compat.MODULES)
+def test_an_old_module_path_works_without_an_import_of_its_own(old):
+    subprocess.run([sys.executable, "-c", f"import coord.client.aio; {old}.__name__"], check=True)
