@@ -150,7 +150,9 @@ async def test_a_contradicted_node_keeps_the_last_copy_for_a_backup(tmp_path):
         await asyncio.gather(cluster.kill("n2"), cluster.kill("n3"))
         old = shutil.copytree(data(cluster, "n3"), tmp_path / "old")
         await cluster.start("n3")
-        for group in ("precious", "next"):  # The second write records the first as committed.
+        # The later writes record the first as committed. They also make n1's log the longer one:
+        # the others may reuse its term, and only an entry of a later term shows the conflict.
+        for group in ("precious", *(f"later-{number}" for number in range(30))):
             await create_group(cluster, group)
         lost_term = await raft_term(cluster, "n1")
         await asyncio.gather(cluster.kill("n1"), cluster.kill("n3"))

@@ -139,7 +139,8 @@ async def test_nodes_that_have_just_lost_the_majority_do_not_close_connections(t
     def answer(node, path):
         if path == "/primary/orders/db-1":
             asked.append(node)
-            return 200 if node == "n3" else 503
+            # HAProxy decides by its first check alone, so the majority is lost only after that.
+            return 200 if node == "n3" or len(asked) == 1 else 503
         return 200 if path == "/readyz" else 503
 
     async def checked_often():
