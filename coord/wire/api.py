@@ -21,6 +21,7 @@ from coord.core.ids import (
     SessionId,
     WallMs,
 )
+from coord.core.serving import slot_state
 from coord.core.slo import summarize_delays
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import (
@@ -211,7 +212,7 @@ def slot_to_proto(index: int, slot: Slot, owner: Session | None) -> types_pb2.Sl
 def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any]:
     """Returns constructor arguments: a message built separately would be copied, and a group may
     have thousands of slots."""
-    fields: dict[str, Any] = {"index": index, "term": slot.term}
+    fields: dict[str, Any] = {"index": index, "term": slot.term, "state": slot_state(slot).value}
     if owner is not None:
         fields["owner"] = owner.member
         fields["owner_address"] = owner.address

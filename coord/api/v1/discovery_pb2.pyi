@@ -114,3 +114,25 @@ class CheckTermResponse(_message.Message):
     newest_term: int
     owner: str
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., current: bool = ..., newest_term: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
+
+class ReportRouterRequest(_message.Message):
+    __slots__ = ("group", "router", "drained_term", "leave")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    ROUTER_FIELD_NUMBER: _ClassVar[int]
+    DRAINED_TERM_FIELD_NUMBER: _ClassVar[int]
+    LEAVE_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    router: _types_pb2.Router
+    drained_term: int
+    leave: bool
+    def __init__(self, group: _Optional[str] = ..., router: _Optional[_Union[_types_pb2.Router, _Mapping]] = ..., drained_term: _Optional[int] = ..., leave: bool = ...) -> None: ...
+
+class ReportRouterResponse(_message.Message):
+    __slots__ = ("header", "lease", "drain_timeout")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    header: _types_pb2.ResponseHeader
+    lease: _duration_pb2.Duration
+    drain_timeout: _duration_pb2.Duration
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...

@@ -59,6 +59,11 @@ class DiscoveryServiceStub(object):
                 request_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.SerializeToString,
                 response_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.FromString,
                 _registered_method=True)
+        self.ReportRouter = channel.unary_unary(
+                '/coord.api.v1.DiscoveryService/ReportRouter',
+                request_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterRequest.SerializeToString,
+                response_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterResponse.FromString,
+                _registered_method=True)
 
 
 class DiscoveryServiceServicer(object):
@@ -102,6 +107,15 @@ class DiscoveryServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportRouter(self, request, context):
+        """Registers a router for a group, or renews its registration. Before a planned move, the owner is
+        asked to stop only when each registered router has reported the term as drained, or after a
+        bounded time. A router learns of the move from Watch: the slot's state is "draining".
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DiscoveryServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -129,6 +143,11 @@ def add_DiscoveryServiceServicer_to_server(servicer, server):
                     servicer.ListNodes,
                     request_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.FromString,
                     response_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.SerializeToString,
+            ),
+            'ReportRouter': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportRouter,
+                    request_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterRequest.FromString,
+                    response_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +285,33 @@ class DiscoveryService(object):
             '/coord.api.v1.DiscoveryService/ListNodes',
             coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.SerializeToString,
             coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportRouter(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coord.api.v1.DiscoveryService/ReportRouter',
+            coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterRequest.SerializeToString,
+            coord_dot_api_dot_v1_dot_discovery__pb2.ReportRouterResponse.FromString,
             options,
             channel_credentials,
             insecure,

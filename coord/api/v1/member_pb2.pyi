@@ -47,7 +47,7 @@ class SessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates")
+    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +72,7 @@ class Open(_message.Message):
     DRILLABLE_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     request_id: str
@@ -89,7 +90,8 @@ class Open(_message.Message):
     drillable: bool
     host_clock: str
     stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ...) -> None: ...
+    reports_serving: bool
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ...) -> None: ...
 
 class Opened(_message.Message):
     __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm")
@@ -141,7 +143,7 @@ class Beats(_message.Message):
     def __init__(self, beats: _Optional[_Iterable[_Union[Beat, _Mapping]]] = ..., accept_waiting: bool = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication")
+    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication", "not_serving")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +152,7 @@ class Beat(_message.Message):
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     ROLES_MARK_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     sequence: int
     health: _types_pb2.Health
@@ -158,7 +161,8 @@ class Beat(_message.Message):
     taken: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     roles_mark: int
     replication: _types_pb2.Replication
-    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ..., replication: _Optional[_Union[_types_pb2.Replication, _Mapping]] = ...) -> None: ...
+    not_serving: str
+    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ..., replication: _Optional[_Union[_types_pb2.Replication, _Mapping]] = ..., not_serving: _Optional[str] = ...) -> None: ...
 
 class SlotTerm(_message.Message):
     __slots__ = ("slot", "term")
