@@ -144,4 +144,6 @@ def test_the_lock_command(programs):
 
 
 def test_the_testing_helpers(programs):
-    assert "2 passed" in programs.start("-m", "pytest", "test_service.py").finish()
+    # Without --basetemp, it would end by deleting earlier runs' files, which can take minutes.
+    pytest_run = programs.start("-m", "pytest", "--basetemp=temporary", "test_service.py")
+    assert "2 passed" in pytest_run.finish()
