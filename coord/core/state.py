@@ -392,6 +392,8 @@ IDENTITY_LEVEL = 6
 """From this feature level, the cluster has a UID and ancestors, and host clocks are recorded."""
 STOP_PROOF_LEVEL = 7
 """From this feature level, `ReportStopped` and `EndWait` are accepted."""
+SERVING_LEVEL = 8
+"""From this feature level, slots record whether their owner serves, and routers can register."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""
