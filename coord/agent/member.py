@@ -171,7 +171,7 @@ class ManagedMember:
             "primary": self._membership.role_context(None).primary,
             "lease_left_ms": self._membership.member.lease_left_ms(),
             **self._failsafe.status_fields(),
-            "trouble": problem or self._program.waiting or unfit,
+            "trouble": problem or self._program.waiting or unfit or supervisor.not_ready,
             "restart_needed": self._pending.describe(),
             **condition.replication_fields(),
         }

@@ -61,6 +61,7 @@ class ProgramRunner:
                 supervisor.checked(self._now(), name, passed, reason)
             ),
             driver.check if isinstance(driver, DatabaseDriver) else None,
+            awaited=supervisor.awaits,
         )
 
     @property

@@ -55,6 +55,8 @@ RETRY_MS = 500
 UNHEALTHY_MS = 1000
 """The minimum time that a member reports itself unhealthy after stepping down. It doubles like the
 restart delay."""
+CAUSES_LOGGED = 5
+"""Per check and start. A cause may differ with every attempt, for example by a timestamp."""
 
 
 class Phase(Enum):
@@ -128,6 +130,10 @@ class _CheckState:
     good: bool = False
     bad: bool = False
     """Both are false until `rise` or `fall` is reached."""
+    cause: str = ""
+    """Of the latest failure."""
+    logged: set[str] = field(default_factory=set)
+    """The causes that are in the log."""
 
 
 class Supervisor:
@@ -174,6 +180,8 @@ class Supervisor:
         """Consecutive failures, with less than `within_ms` between them."""
         self._resume_ms = MemberMs(0)
         self._health = {name: _CheckState() for name in rules.checks}
+        self._restart_reason = ""
+        """Why the program is being restarted; empty once it is ready again."""
 
     @property
     def role(self) -> str:
@@ -191,6 +199,35 @@ class Supervisor:
         """Whether clients should be sent to the program as primary at this instant."""
         current = self._desired_grant(now) == self.active_grant and not self._releasing
         return self.role == "primary" and current
+
+    @property
+    def not_serving(self) -> str:
+        """Why the program does not serve under its grant; empty if it does, or has no grant."""
+        grant = self._granted or self.active_grant
+        if grant is None:
+            return ""
+        if reason := self.problem or self.not_ready:
+            return reason
+        if self._releasing or self._leaving or self.phase == Phase.STOPPING:
+            return "the program is stopping"
+        if self.phase != Phase.READY:
+            return "the program is starting"
+        if grant != self.active_grant or not self._serving:
+            return "the program is being promoted"
+        return ""
+
+    @property
+    def not_ready(self) -> str:
+        """What has gone wrong with a program that is not ready, in either role; empty if nothing
+        has."""
+        causes = self._pending_causes() if self.phase == Phase.STARTING else ""
+        if self._restart_reason:
+            return "; ".join(filter(None, (f"restarting: {self._restart_reason}", causes)))
+        return f"the program is starting: {causes}" if causes else ""
+
+    def awaits(self, name: str) -> bool:
+        """Whether a check has yet to reach its first result, so it should be repeated promptly."""
+        return not (self._health[name].good or self._health[name].bad)
 
     def wake_at(self, now: MemberMs) -> MemberMs | None:
         """When to call `tick` if nothing happens before."""
@@ -237,6 +274,8 @@ class Supervisor:
             self.phase = Phase.READY if handoff.ready else Phase.STARTING
             self._serving, self._followed = handoff.serving, handoff.followed
             self._spawned, self._started_ms = True, now
+        for name, rule in self.rules.checks.items():
+            self._health[name].good = rule.host or handoff.ready
 
     # ---- events ----
 
@@ -296,8 +335,7 @@ class Supervisor:
         """The program's process is running. The start timeout begins."""
         self._started_ms = now
         self._spawned = True
-        if self.phase == Phase.STARTING and not self._pending_checks():
-            self.phase = Phase.READY
+        self._note_ready()
         return self._reconcile(now)
 
     def progressed(self, now: MemberMs) -> list[Action]:
@@ -309,6 +347,7 @@ class Supervisor:
         """The driver requests a restart."""
         actions = self._stop(reason)
         if actions:
+            self._restart_reason = reason
             self._retry_ms = self._started_ms + RETRY_MS if self._spawned else now + RETRY_MS
         return actions + self._reconcile(now)
 
@@ -333,10 +372,15 @@ class Supervisor:
         health.passed = health.passed + 1 if good else 0
         health.failed = 0 if good else health.failed + 1
         actions: list[Action] = []
+        if not good:
+            health.cause = detail
+            is_new = detail not in health.logged and len(health.logged) < CAUSES_LOGGED
+            if is_new and name in self._pending_checks():
+                health.logged.add(detail)
+                actions = [WriteLog(f"check '{name}' does not pass yet: {detail}")]
         if health.passed >= rule.rise:
             health.good, health.bad = True, False
-            if self.phase == Phase.STARTING and not self._pending_checks():
-                self.phase = Phase.READY
+            self._note_ready()
         elif health.failed >= rule.fall and not health.bad:
             reason = f"check '{name}' failed {rule.fall} times: {detail}"
             if rule.host:
@@ -387,6 +431,14 @@ class Supervisor:
         checks = self.rules.checks.items()
         return [name for name, rule in checks if not rule.host and not self._health[name].good]
 
+    def _pending_causes(self) -> str:
+        causes = ((name, self._health[name].cause) for name in self._pending_checks())
+        return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
+
+    def _note_ready(self) -> None:
+        if self.phase == Phase.STARTING and not self._pending_checks():
+            self.phase, self._restart_reason = Phase.READY, ""
+
     def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.rules.start_timeout_ms
 
@@ -425,6 +477,7 @@ class Supervisor:
         if self.phase == Phase.STARTING and late:
             missing = ", ".join(self._pending_checks())
             reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
+            reason = "; ".join(filter(None, (reason, self._pending_causes())))
             actions += [*self._handle_failure(now, reason), *self._stop(reason)]
         # Each step makes one change. Needing more steps than this would be a bug.
         for _ in range(16):
@@ -481,6 +534,8 @@ class Supervisor:
         self._releasing = False
         self._serving = False
         self._followed = None
+        if not self.rules.always:
+            self._restart_reason = ""
         return [SetKillDeadline(None)]
 
     def _bring_up(self, now: MemberMs) -> list[Action]:
@@ -536,6 +591,7 @@ class Supervisor:
 
     def _handle_failure(self, now: MemberMs, reason: str) -> list[Action]:
         """Rule 4: restart in place, or step down."""
+        self._restart_reason = reason
         over_budget = self._count_failure(now) - self.rules.restarts
         if over_budget <= 0:
             delay_ms = 0 if self._failures == 1 else RESTART_DELAY_MS << min(self._failures - 2, 16)

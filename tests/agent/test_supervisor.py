@@ -18,6 +18,7 @@ from coord.agent.actions import (
     StepDown,
     Stop,
     Stopped,
+    WriteLog,
 )
 from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
 
@@ -255,6 +256,55 @@ def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
     harness.wait(1)
     assert harness.stopping
     assert "not ready within 5000 ms (checks: http)" in harness.supervisor.problem
+
+
+def test_it_says_why_the_program_does_not_serve():
+    harness = Harness(
+        always=False, checks={"http": CheckRule(fall=1)}, role_changes=frozenset(RoleChange)
+    )
+    supervisor = harness.supervisor
+    harness.renew()
+    assert supervisor.not_serving == ""
+    harness.do("promoted", FIRST)
+    assert supervisor.not_serving == "the program is starting"
+    harness.do("started")
+    harness.do("checked", "http", False, "status 418")
+    assert supervisor.not_serving == "the program is starting: check 'http': status 418"
+    harness.do("checked", "http", True)
+    assert supervisor.not_serving == "the program is being promoted"
+    harness.do("role_change_finished", True)
+    assert supervisor.not_serving == ""
+    harness.do("checked", "http", False, "status 500")
+    assert supervisor.not_serving == "restarting: check 'http' failed 1 times: status 500"
+    harness.exit()
+    harness.do("started")
+    harness.do("checked", "http", True)
+    harness.do("role_change_finished", True)
+    assert supervisor.not_serving == ""
+
+
+def test_a_starting_standby_logs_each_cause_once_and_only_a_few():
+    harness = Harness(checks={"http": CheckRule()})
+    harness.do("started")
+    for cause in ("refused", "refused", "status 418", "refused", *map(str, range(100))):
+        harness.do("checked", "http", False, cause)
+    logged = [one.text.rpartition(": ")[2] for one in harness.done if isinstance(one, WriteLog)]
+    assert logged == ["refused", "status 418", "0", "1", "2"]
+    assert harness.supervisor.not_ready.endswith("check 'http': 99")
+
+
+def test_checks_are_hurried_only_until_their_first_result():
+    harness = Harness(checks={"http": CheckRule(rise=2), "gateway": CheckRule(host=True, fall=1)})
+    harness.do("started")
+    for passed in (True, False, True, True):
+        assert harness.supervisor.awaits("http")
+        harness.do("checked", "http", passed)
+    assert not harness.supervisor.awaits("http")
+    successor = resumed(harness)  # Or a reload would use up `fall` within milliseconds.
+    assert not successor.awaits("http")
+    assert not successor.awaits("gateway")
+    harness.do("checked", "gateway", False)
+    assert not harness.supervisor.awaits("gateway")
 
 
 def test_checks_follow_rise_and_fall() -> None:

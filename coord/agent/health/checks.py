@@ -12,9 +12,9 @@ from coord.agent.settings import About, Check, CheckKind
 from coord.net.addresses import split_address
 from coord.system.process import process_stat
 
-STARTUP_INTERVAL_S = 0.05
-"""The check interval until a check first passes, so that a start is not delayed by the configured
-interval."""
+PROMPT_FIRST_S, PROMPT_GROWTH, PROMPT_LAST_S = 0.01, 1.1, 0.05
+"""The interval while a check's first result is awaited, so that the configured interval does not
+delay a start. It grows with each attempt."""
 BODY_MAX = 1 << 20
 
 OnResult = Callable[[str, bool, str], object]
@@ -32,8 +32,12 @@ class Checks:
         processes: GuardianClient,
         on_result: OnResult,
         driver_check: Callable[[], Awaitable[str]] | None = None,
+        *,
+        awaited: Callable[[str], bool] = lambda name: False,
     ) -> None:
-        """`on_result` receives the check's name, whether it passed, and the error if it did not."""
+        """`on_result` receives the check's name, whether it passed, and the error if it did not.
+        A check is repeated promptly while `awaited` is true of its name."""
+        self._awaited = awaited
         self._checks = checks
         self._processes = processes
         self._on_result = on_result
@@ -66,7 +70,7 @@ class Checks:
         ]
 
     async def _repeat(self, check: Check) -> None:
-        passed = 0
+        prompt_s = PROMPT_FIRST_S
         while True:
             try:
                 async with asyncio.timeout(check.timeout_ms / 1000):
@@ -75,12 +79,12 @@ class Checks:
                 failure = f"no answer within {check.timeout_ms} ms"
             except Exception as error:
                 failure = str(error) or type(error).__name__
-            passed = passed + 1 if not failure else passed
             self._on_result(check.name, not failure, failure)
             interval_s = check.interval_ms / 1000
-            await asyncio.sleep(
-                interval_s if passed >= check.rise else min(STARTUP_INTERVAL_S, interval_s)
-            )
+            if self._awaited(check.name):
+                interval_s = min(interval_s, prompt_s)
+                prompt_s = min(prompt_s * PROMPT_GROWTH, PROMPT_LAST_S)
+            await asyncio.sleep(interval_s)
 
     async def _run_once(self, check: Check) -> str:
         """Returns the error, or an empty string if the check passed."""
