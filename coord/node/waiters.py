@@ -51,7 +51,7 @@ class Waiters:
         self._attached: dict[Handle, _Attached] = {}
         self._handles: dict[SessionId, Handle] = {}
         self._by_group: dict[GroupName, dict[Handle, None]] = {}
-        self._release_timeouts: dict[GroupName, int] = {}
+        self._role_settings: dict[GroupName, tuple[int, bool]] = {}
         """As of the last change of each group that has attached sessions."""
         self.outcomes: dict[str, list[asyncio.Future[Outcome]]] = {}
         """By request id: one future for each caller."""
@@ -116,7 +116,7 @@ class Waiters:
             del handles[handle]
             if not handles:
                 del self._by_group[attached.group]
-                self._release_timeouts.pop(attached.group, None)
+                self._role_settings.pop(attached.group, None)
 
     def _drop(self, session: SessionId) -> None:
         self.unverified.pop(session, None)
@@ -138,7 +138,7 @@ class Waiters:
 
     def on_snapshot(self, state: State) -> None:
         """Brings all attached streams up to date after a snapshot replaced the state."""
-        self._release_timeouts.clear()
+        self._role_settings.clear()
         for handle, attached in list(self._attached.items()):
             if handle in state.sessions:
                 attached.stream.roles_changed(state.sessions[handle], state.applied)
@@ -168,7 +168,7 @@ class Waiters:
                     changed |= self._affected(state, group, slots)
                 case FailsafeChanged(group):
                     changed |= self._by_group.get(group, {})
-                case GroupChanged(group) if self._release_timeout_changed(state, group):
+                case GroupChanged(group) if self._role_settings_changed(state, group):
                     changed |= self._by_group[group]
                 case Opened(session) if session.id in self._streams:
                     self._opened(session)
@@ -181,14 +181,15 @@ class Waiters:
         for event in events:
             self._deliver(state, event)
 
-    def _release_timeout_changed(self, state: State, group: GroupName) -> bool:
-        """The roles contain it. Sending them on every change of the group would cost each member a
-        message whenever another one joins."""
+    def _role_settings_changed(self, state: State, group: GroupName) -> bool:
+        """Whether the release timeout or the pause has changed, which the roles contain. Sending
+        them on every change of the group would cost each member a message whenever one joins."""
         if group not in self._by_group or group not in state.groups:
             return False
-        previous = self._release_timeouts.get(group)
-        self._release_timeouts[group] = state.groups[group].spec.release_timeout_ms
-        return previous != self._release_timeouts[group]
+        previous = self._role_settings.get(group)
+        record = state.groups[group]
+        self._role_settings[group] = (record.spec.release_timeout_ms, record.pause is not None)
+        return previous != self._role_settings[group]
 
     def _affected(
         self, state: State, group: GroupName, slots: Sequence[SlotIndex]

@@ -140,6 +140,16 @@ def test_members_get_their_roles_when_the_release_timeout_changes():
     assert stream.mock_calls[2:] == [call.closed(b"a", "closed", "")]
 
 
+def test_members_get_their_roles_when_a_pause_begins_or_ends():
+    node = Node()
+    node.join("a")
+    stream, counts = node.attach(b"a"), []
+    for paused in (False, True, True, False):
+        node.apply(c.SetPause(request_id="", group="g", paused=paused))
+        counts.append(stream.roles_changed.call_count)
+    assert counts == [1, 2, 2, 3]
+
+
 def test_a_member_learns_once_why_its_session_is_over():
     node = Node()
     a, b = node.grant(node.join("a")), node.join("b")
