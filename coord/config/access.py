@@ -23,11 +23,17 @@ class Role(IntEnum):
     VIEWER = 0
     """Read everything except backups."""
     MEMBER = 1
-    """As a viewer; also join the listed groups."""
+    """As a viewer; also join the listed groups, and register as their router."""
     OPERATOR = 2
     """As a viewer; also move primaries and change groups."""
     ADMIN = 3
     """Everything."""
+    ROUTER = 4
+    """As a viewer; also register as a router of the listed groups."""
+
+
+GROUP_ROLES: Final = frozenset({Role.MEMBER, Role.ROUTER})
+"""The roles that can be limited to some groups."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +43,7 @@ class Access:
     is used only in the audit log."""
     role: Role = Role.VIEWER
     groups: tuple[str, ...] = ()
-    """The groups that a member may join. Empty: all."""
+    """The groups of a member or router. Empty: all."""
     token_sha256: str = ""
     """Hex digest of the entry's token. Empty: only a certificate is accepted."""
 

@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from coord.config.access import WILDCARD, Access, Role
+from coord.config.access import GROUP_ROLES, WILDCARD, Access, Role
 from coord.config.schema import Client, Security
 from coord.config.tables import Table
 from coord.core.ids import NAME, NAME_RULE
@@ -56,8 +56,10 @@ def _read_rule(table: Table) -> Access:
         table.error("name", f"is not a valid name: {NAME_RULE}")
     if name == WILDCARD and (role is not Role.VIEWER or token):
         table.error("role", 'the "*" entry must be a viewer and cannot have a token')
-    if groups and role is not Role.MEMBER:
-        table.error("groups", "applies only to members; the other roles cover all groups")
+    if groups and role not in GROUP_ROLES:
+        table.error(
+            "groups", "applies only to members and routers; the other roles cover all groups"
+        )
     if token and digest is None:
         table.error(
             "token",

@@ -21,7 +21,7 @@ from coord.core.ids import (
 )
 from coord.core.nodes import Roster
 from coord.core.schedule import Appointment
-from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Settings, Verdict
+from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Router, Settings, Verdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -406,6 +406,27 @@ class EndWait:
     at_ms: WallMs = WallMs(0)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReportRouter:
+    """Registers a router, records that it has drained, or removes it. From feature level 8."""
+
+    request_id: str = ""
+    group: GroupName
+    router: Router
+    drained_term: Term = Term(0)
+    leave: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndRouterWait:
+    """The release request with this log index stops waiting for routers. From feature level 8."""
+
+    group: GroupName
+    asked_index: LogIndex
+    waited_ms: int = 0
+    """Not 0: the routers were too slow, which the request's reason then says."""
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -432,4 +453,6 @@ Command: TypeAlias = (
     | Configure
     | ReportStopped
     | EndWait
+    | ReportRouter
+    | EndRouterWait
 )

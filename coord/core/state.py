@@ -94,6 +94,9 @@ class ReleaseRequest:
     asked_index: LogIndex = LogIndex(0)
     """The log index of the request. `forced` covers only sessions that were opened before it."""
     asked_at_ms: WallMs = WallMs(0)
+    routers: tuple[str, ...] = field(default=(), repr=False)
+    """The routers that have yet to drain. The owner is asked only when there is none. From feature
+    level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -326,6 +329,15 @@ class Failsafe:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Router:
+    """A process that steers a proxy to the owner of ROUTED_SLOT."""
+
+    id: str
+    address: str = ""
+    protocol: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
     name: GroupName
     spec: GroupSpec = field(default_factory=GroupSpec)
@@ -351,6 +363,8 @@ class Group:
     From feature level 4. Read it with `fsm.admin.spec_from_file`."""
     failsafe: Failsafe | None = field(default=None, repr=False)
     """Present while the rules of failsafe mode apply, which outlasts `spec.failsafe_ms`."""
+    routers: tuple[Router, ...] = field(default=(), repr=False)
+    """Sorted by ID. From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -394,6 +408,8 @@ STOP_PROOF_LEVEL = 7
 """From this feature level, `ReportStopped` and `EndWait` are accepted."""
 SERVING_LEVEL = 8
 """From this feature level, slots record whether their owner serves, and routers can register."""
+ROUTED_SLOT = SlotIndex(0)
+"""The slot that routers follow."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Event
-from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
+from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as Report
@@ -226,6 +226,10 @@ class Coordinator(Protocol):
     def record_probe(self, session: Handle, probe: Probe) -> None:
         """Records a probe result, which is only displayed and never affects a decision. Ignored on
         followers, and dropped when the session ends."""
+        ...
+
+    def renew_router(self, group: GroupName, router: str) -> None:
+        """On the leader: restarts the lease of a registered router."""
         ...
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:

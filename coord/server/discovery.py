@@ -13,7 +13,8 @@ from coord.errors import NotFound
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.server.admin.queries import find_group
-from coord.server.rpc.auth import audit_actor
+from coord.server.routers import check_level
+from coord.server.rpc.auth import audit_actor, current_caller
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.dispatch import TIMEOUT_MS, AdminCall, Dispatcher
@@ -92,6 +93,16 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             newest_term=slot.term,
             owner=owner.member if owner else "",
         )
+
+    async def ReportRouter(
+        self, request: discovery_pb2.ReportRouterRequest, context: Context
+    ) -> object:
+        current_caller().check_group(request.group)
+        check_level(self._coordinator.state)  # An older leader would not know the call.
+        call = AdminCall(
+            actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, CONFIRM_TIMEOUT_MS)
+        )
+        return await self._dispatcher.dispatch("ReportRouter", request, call)
 
     async def Watch(
         self, request: discovery_pb2.WatchRequest, context: Context

@@ -33,6 +33,7 @@ from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
 from coord.server.monitoring.stalls import report_stalls
 from coord.server.monitoring.timing import TimingMonitor
+from coord.server.routers import Routers
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.cache import GroupCache
@@ -140,9 +141,10 @@ async def start_server(
     membership = MembershipHandlers(coordinator, headers, submitter)
     schedules = Schedules(coordinator, headers, submitter, scheduler)
     configuration = ConfigurationHandlers(coordinator, headers, submitter, CLUSTER_SLOTS_MAX)
+    backups, routers = Backups(coordinator, headers), Routers(coordinator, headers, rng)
     dispatcher = Dispatcher(
         coordinator,
-        [queries, Backups(coordinator, headers), operations, schedules, membership, configuration],
+        [queries, backups, operations, schedules, membership, configuration, routers],
         admission,
     )
     discovery = DiscoveryService(coordinator, headers, dispatcher, groups)

@@ -248,6 +248,10 @@ def group_to_proto(state: State, group: Group) -> types_pb2.Group:
         generation=group.generation,
         pause=None if group.pause is None else pause_to_proto(group.pause),
         deleting=group.deleting,
+        routers=[
+            types_pb2.Router(id=router.id, address=router.address, protocol=router.protocol)
+            for router in group.routers
+        ],
     )
     add, sessions = message.slots.add, state.sessions
     for index, slot in enumerate(group.slots):

@@ -6,7 +6,7 @@ import click
 
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
-from coord.config.access import TOKEN_BYTES, Role, token_digest
+from coord.config.access import GROUP_ROLES, TOKEN_BYTES, Role, token_digest
 from coord.core.ids import NAME, NAME_RULE
 from coord.system import SystemRandomSource
 
@@ -23,7 +23,7 @@ ROLES = [role.name.lower() for role in Role]
     help="Role that the token grants.",
 )
 @click.option(
-    "--group", "groups", multiple=True, help="Group that a member token may join; repeatable."
+    "--group", "groups", multiple=True, help="Group of a member or router token; repeatable."
 )
 @click.pass_obj
 def token(settings: CliSettings, name: str, role: str, groups: tuple[str, ...]) -> None:
@@ -38,8 +38,8 @@ def token(settings: CliSettings, name: str, role: str, groups: tuple[str, ...]) 
     """
     if not NAME.fullmatch(name):
         raise click.BadParameter(f"{name!r} is not a valid name: {NAME_RULE}")
-    if groups and role != "member":
-        raise click.UsageError("--group requires --role member.")
+    if groups and Role[role.upper()] not in GROUP_ROLES:
+        raise click.UsageError("--group requires --role member or router.")
     secret = SystemRandomSource().token(TOKEN_BYTES).hex()
     digest = f"sha256:{token_digest(secret)}"
     if settings.as_json:

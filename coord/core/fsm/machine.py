@@ -31,6 +31,7 @@ from coord.core.commands import (
     DropAppointment,
     EndFailsafeWait,
     EndQuiet,
+    EndRouterWait,
     EndWait,
     Found,
     KeepAppointment,
@@ -44,6 +45,7 @@ from coord.core.commands import (
     RemoveMember,
     Renew,
     ReportFailsafe,
+    ReportRouter,
     ReportStopped,
     SetDrain,
     SetHeirs,
@@ -52,7 +54,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin, configure, failsafe, restore, transfers
+from coord.core.fsm import admin, configure, failsafe, restore, routers, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.state import REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State, Transition
@@ -201,4 +203,6 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     ReportStopped: failsafe.report_stopped,
     EndWait: failsafe.end_wait_by_operator,
     Configure: configure.configure,
+    ReportRouter: routers.report,
+    EndRouterWait: routers.end_wait,
 }

@@ -12,9 +12,11 @@ from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, Handle, SlotIndex, Term
+from coord.core.serving import owner_serves
 from coord.core.state import (
     GRANT_RULES_LEVEL,
     IDENTITY_LEVEL,
+    ROUTED_SLOT,
     UNKNOWN_HEIRS,
     Cause,
     Group,
@@ -255,7 +257,8 @@ def drained_place(state: State, session: Session) -> str:
 
 
 def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
-    """Records release requests. The owner must then release the slot, or it loses its session."""
+    """Records release requests. The owner must then release the slot, or it loses its session.
+    If the group has routers, they drain first: see `routers`."""
     rejection: Outcome | None = None
     done = 0
     remaining = _remaining_moves(txn.state, command)
@@ -294,6 +297,7 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
             continue
         if item.group in remaining:
             remaining[item.group] -= 1
+        drains = item.slot == ROUTED_SLOT and owner_serves(slot)
         request = ReleaseRequest(
             to=item.to,
             cause=command.cause,
@@ -302,9 +306,11 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
             actor=command.actor,
             asked_index=txn.index,
             asked_at_ms=txn.at_ms,
+            routers=tuple(router.id for router in group.routers) if drains else (),
         )
         txn.put_slot(item.group, item.slot, replace(slot, release=request))
-        _notify_owner(txn, item.group, item.slot, group.spec.release_timeout_ms, command.reason)
+        if not request.routers:
+            notify_owner(txn, item.group, item.slot, group.spec.release_timeout_ms, command.reason)
         done += 1
     if done == 0 and rejection is not None:
         return rejection
@@ -347,7 +353,7 @@ def _remaining_moves(state: State, command: AskRelease) -> dict[GroupName, int]:
     }
 
 
-def _notify_owner(
+def notify_owner(
     txn: Transaction, group: GroupName, slot: SlotIndex, timeout_ms: int, reason: str
 ) -> None:
     current = txn.slot(group, slot)

@@ -37,7 +37,7 @@ from coord.core.events import (
     TakenOver,
 )
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
-from coord.core.planning import moves
+from coord.core.planning import moves, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
     Choice,
@@ -47,7 +47,7 @@ from coord.core.planning.assignment import (
 )
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
-from coord.core.state import IDENTITY_LEVEL, Cause, Group, Slot
+from coord.core.state import IDENTITY_LEVEL, ROUTED_SLOT, Cause, Group, Slot
 
 RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
@@ -75,16 +75,25 @@ class _ReleaseTimers:
     """Tracks how long each release request has been pending, on this leader's clock."""
 
     def __init__(self) -> None:
-        self._requested_ms: dict[tuple[GroupName, SlotIndex, int], MonoMs] = {}
+        self._requested_ms: dict[tuple[GroupName, SlotIndex, LogIndex, bool], MonoMs] = {}
+        """By the request's log index, and whether it was waiting for routers."""
         self._prune_at = PRUNE_ABOVE
 
     def start(self, group: GroupName, index: SlotIndex, slot: Slot, now_ms: MonoMs) -> MonoMs:
-        """Starts the timer for a request if it is new. Returns when this leader first saw it."""
-        return self._requested_ms.setdefault((group, index, int(slot.term)), now_ms)
+        """Starts the timer for a request if it is new, and again when its wait for routers has
+        ended. Returns when this leader first saw that."""
+        assert slot.release is not None
+        key = (group, index, slot.release.asked_index, bool(slot.release.routers))
+        return self._requested_ms.setdefault(key, now_ms)
 
     def waited_ms(self, group: Group, indexes: Iterable[SlotIndex], now_ms: MonoMs) -> int:
-        """The longest time that an owner took to release one of these slots."""
-        times = [self._requested_ms.get((group.name, i, int(group.slots[i].term))) for i in indexes]
+        """The longest time from a request until the release of one of these slots."""
+        times = [
+            self._requested_ms.get((group.name, index, request.asked_index, for_routers))
+            for index in indexes
+            if (request := group.slots[index].release) is not None
+            for for_routers in (True, False)
+        ]
         return max((now_ms - at for at in times if at is not None), default=0)
 
     def overdue(self, view: View, group: Group) -> tuple[Sequence[tuple[Command, str]], int | None]:
@@ -93,7 +102,7 @@ class _ReleaseTimers:
         refusals: dict[Handle, tuple[Command, str]] = {}
         now_ms, next_ms = view.leases.now_ms, None
         for index, slot in enumerate(group.slots):
-            if slot.release is None or slot.owner == NO_SESSION:
+            if slot.release is None or slot.release.routers or slot.owner == NO_SESSION:
                 continue
             requested_ms = self.start(group.name, SlotIndex(index), slot, now_ms)
             due_ms = MonoMs(requested_ms + group.spec.release_timeout_ms)
@@ -116,12 +125,12 @@ class _ReleaseTimers:
     def _prune(self, view: View) -> None:
         groups = view.state.groups
         self._requested_ms = {
-            (name, slot, term): at_ms
-            for (name, slot, term), at_ms in self._requested_ms.items()
+            (name, slot, asked_index, for_routers): at_ms
+            for (name, slot, asked_index, for_routers), at_ms in self._requested_ms.items()
             if name in groups
             and slot < len(groups[name].slots)
-            and groups[name].slots[slot].term == term
-            and groups[name].slots[slot].release is not None
+            and (request := groups[name].slots[slot].release) is not None
+            and request.asked_index == asked_index
         }
         self._prune_at = 2 * len(self._requested_ms) + PRUNE_ABOVE
 
@@ -138,6 +147,7 @@ class Planner:
         """Groups with a decision that has not been applied yet."""
         self._releases = _ReleaseTimers()
         self._drain_queue = DrainQueue()
+        self.router_leases = routers.RouterLeases()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._more_expired = False
         """The last pass left expired sessions for the next one."""
@@ -227,6 +237,7 @@ class Planner:
             if group is None:
                 self._decided_ms.pop(name, None)
                 self._timers.pop(name, None)
+                self.router_leases.forget(name)
                 self.former_since_ms.pop(name, None)
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
@@ -394,12 +405,25 @@ class Planner:
         vacant = self._fill_vacant(view, group)
         if vacant:
             return vacant
+        if ended := self._plan_routers(view, group):
+            return ended
         decision, recheck_ms = moves.plan_move(
             view, group, self._timers[group.name], self._drain_queue
         )
         if recheck_ms is not None:
             self._wake_at(MonoMs(now_ms + recheck_ms), group.name)
         return [Decision(*decision)] if decision else []
+
+    def _plan_routers(self, view: View, group: Group) -> list[Decision]:
+        now_ms, slot = view.leases.now_ms, group.slots[ROUTED_SLOT]
+        plans = [self.router_leases.plan(group, now_ms)]
+        if slot.release is not None and slot.release.routers:
+            since_ms = self._releases.start(group.name, ROUTED_SLOT, slot, now_ms)
+            plans.append(routers.plan_wait(view, group, since_ms))
+        for _, due_ms in plans:
+            if due_ms is not None:
+                self._wake_at(due_ms, group.name)
+        return [Decision(*proposal) for proposals, _ in plans for proposal in proposals]
 
     def _plan_end_pause(self, view: View, group: Group) -> list[Decision]:
         """Ends a pause when its duration has elapsed: by the cluster's time or, if that cannot

@@ -89,7 +89,7 @@ class _OwnerIndex:
         self.releasing: dict[Handle, list[tuple[SlotIndex, Slot]]] = defaultdict(list)
         for number, slot in enumerate(group.slots):
             self.owned[slot.owner].append(number)
-            if slot.release is not None:
+            if slot.release is not None and not slot.release.routers:
                 self.releasing[slot.owner].append((SlotIndex(number), slot))
         self.public_slots = (
             [

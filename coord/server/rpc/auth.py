@@ -12,7 +12,7 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final
 
-from coord.config.access import CLIENT_URI, WILDCARD, Access, Role, token_digest
+from coord.config.access import CLIENT_URI, GROUP_ROLES, WILDCARD, Access, Role, token_digest
 from coord.errors import PermissionDenied, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock
 from coord.server.rpc.context import Context, peer_host
@@ -24,13 +24,16 @@ class Permission(Enum):
     READ = "read"
     JOIN = "join"
     """Act as a member. `Caller.check_group` decides in which groups."""
+    ROUTE = "route"
+    """Register as a router, which can delay a planned move. The groups are checked as for JOIN."""
     OPERATE = "operate"
     ADMINISTER = "administer"
 
 
 ROLE_PERMISSIONS: Final = {
     Role.VIEWER: frozenset({Permission.READ}),
-    Role.MEMBER: frozenset({Permission.READ, Permission.JOIN}),
+    Role.MEMBER: frozenset({Permission.READ, Permission.JOIN, Permission.ROUTE}),
+    Role.ROUTER: frozenset({Permission.READ, Permission.ROUTE}),
     Role.OPERATOR: frozenset({Permission.READ, Permission.OPERATE}),
     Role.ADMIN: frozenset(Permission),
 }
@@ -50,6 +53,7 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.DiscoveryService/Watch": Permission.READ,
     "/coord.api.v1.DiscoveryService/CheckTerm": Permission.READ,
     "/coord.api.v1.DiscoveryService/ListNodes": Permission.READ,
+    "/coord.api.v1.DiscoveryService/ReportRouter": Permission.ROUTE,
     "/coord.api.v1.AdminService/GetStatus": Permission.READ,
     "/coord.api.v1.AdminService/GetGroup": Permission.READ,
     "/coord.api.v1.AdminService/ListGroups": Permission.READ,
@@ -98,14 +102,15 @@ class Caller:
     """The name of its [[access]] entry or node. Empty in insecure mode."""
     role: Role = Role.ADMIN
     groups: frozenset[str] = frozenset()
-    """The groups that a caller with the member role may join. Empty: all groups."""
+    """The groups that a member may join, or a router register for. Empty: all groups."""
 
     def check_group(self, group: str) -> None:
-        """Raises PermissionDenied unless the caller may join `group`."""
-        if self.role is Role.MEMBER and self.groups and group not in self.groups:
+        """Raises PermissionDenied unless the caller may act in `group`."""
+        if self.role in GROUP_ROLES and self.groups and group not in self.groups:
             raise PermissionDenied(
-                f"'{self.identity}' may be a member of {', '.join(sorted(self.groups))}, not of "
-                f"'{group[:100]}': add the group to its [[access]] entry on every node",
+                f"'{self.identity}' may be a {self.role.name.lower()} of "
+                f"{', '.join(sorted(self.groups))}, not of '{group[:100]}': add the group to its "
+                f"[[access]] entry on every node",
                 group=group[:100],
             )
 

@@ -49,6 +49,7 @@ LEADER_METHODS: Final = frozenset(
         "AddNode",
         "RemoveNode",
         "ListAppointments",
+        "ReportRouter",
     }
 )
 """Forwarded to the leader."""
@@ -87,7 +88,7 @@ Compute = Callable[[str, Message, AdminCall], Awaitable[bytes]]
 
 
 class Dispatcher:
-    """Dispatches every method of AdminService, and DiscoveryService's ListMembers."""
+    """Dispatches every method of AdminService, and those of DiscoveryService for the leader."""
 
     def __init__(
         self, coordinator: Coordinator, services: Sequence[object], admission: Admission
@@ -100,7 +101,8 @@ class Dispatcher:
         self._handlers: dict[str, Handler] = {}
         admin = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
         discovery = discovery_pb2.DESCRIPTOR.services_by_name["DiscoveryService"]
-        for method in (*admin.methods, discovery.methods_by_name["ListMembers"]):
+        forwarded = [method for method in discovery.methods if method.name in LEADER_METHODS]
+        for method in (*admin.methods, *forwarded):
             self._request_types[method.name] = message_factory.GetMessageClass(method.input_type)
             self._handlers[method.name] = next(
                 getattr(service, method.name)

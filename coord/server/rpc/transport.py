@@ -26,7 +26,17 @@ CALLS_PER_CONNECTION: Final = 2_500
 HEADERS_MAX: Final = 4 << 10
 
 OWN_QUEUE: Final = frozenset(
-    {"Session", "Heartbeat", "Witness", "Heirs", "Check", "CheckTerm", "Switchover", "Failover"}
+    {
+        "Session",
+        "Heartbeat",
+        "Witness",
+        "Heirs",
+        "Check",
+        "CheckTerm",
+        "Switchover",
+        "Failover",
+        "ReportRouter",
+    }
 )
 """gRPC keeps a queue of new calls for each registered method and one for all other methods, and
 accepts from them in turn. So these methods never wait behind a flood of reads, and such a flood

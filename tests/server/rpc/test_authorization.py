@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from coord.core.commands import Ending, PutGroup, Transfer
-from coord.core.state import Cause
+from coord.core.state import SERVING_LEVEL, Cause
 from tests.support.server.requests import (
     ACCESS,
     CALLS,
@@ -65,6 +65,7 @@ ALLOWED = {
         OPERATORS,
     ),
     **dict.fromkeys(("AddNode", "RemoveNode", "ApplyConfig", "Backup"), ADMINS),
+    "ReportRouter": GROUP | {"router"},
     "Session.open": GROUP,
     "Witness": GROUP,  # The secret is the proof: a host's agent may have an identity of its own.
     **dict.fromkeys(
@@ -85,6 +86,8 @@ def effects(node):
 
 def node_for(call):
     node = populated()
+    if call == "ReportRouter":
+        node.state.feature_level = SERVING_LEVEL
     if call == "Session.failsafe":
         spec = replace(node.state.groups["g"].spec, failsafe_ms=3_600_000)
         node.apply(PutGroup(request_id="failsafe", name="g", spec=spec, generation=1))

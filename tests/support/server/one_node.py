@@ -349,6 +349,9 @@ class OneNode:
             raise NotLeader(f"node {self.name} is not the leader")
         return self.view()
 
+    def renew_router(self, group: GroupName, router: str) -> None:
+        self.planner.router_leases.renew(group, router, self.leases.now_ms)
+
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         existing = self.state.sessions[session]
         stream = self.streams.get(existing.id)

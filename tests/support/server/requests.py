@@ -35,6 +35,8 @@ ACCESS = [
         ("owner", Role.MEMBER, ("g",)),
         ("standby", Role.MEMBER, ("g",)),
         ("outsider", Role.MEMBER, ("other",)),
+        ("router", Role.ROUTER, ("g",)),
+        ("other-router", Role.ROUTER, ("other",)),
         ("operator", Role.OPERATOR, ()),
         ("admin", Role.ADMIN, ()),
     )
@@ -92,6 +94,7 @@ _FIELDS = {
     "Watch": {},
     "ListNodes": {},
     "CheckTerm": {"group": "g", "term": 1},
+    "ReportRouter": {"group": "g", "router": {"id": "r"}},
     "Heartbeat": {"beat": _BEAT},
     "Witness": {"group": "g", "member": "a", "secret": SECRET},
     "Heirs": {"group": "g", "slot_term": SLOT, "data": "d", "heirs": ["a"]},
