@@ -340,7 +340,7 @@ def test_access_rules_are_read_and_validated(load_config: Loader) -> None:
     )
     assert [line.partition(": ")[2].partition(";")[0] for line in found] == [
         'access[#1].role: the "*" entry must be a viewer and cannot have a token',
-        "access[a].groups: applies only to members",
+        "access[a].groups: applies only to members and routers",
         'access[a].token: must be "sha256:" and 64 hex digits: do not put the token itself in '
         "this file",
         "access[a].name: duplicate name 'a'",

@@ -17,6 +17,8 @@ def test_proto_field_names_are_used_and_defaults_are_included() -> None:
         "owner_address": "",
         "moving_to": "",
         "vacant_because": "",
+        "state": "",
+        "state_detail": "",
     }
 
 
