@@ -14,7 +14,7 @@ from coord.core.slo import OUTAGE_NAMES
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.web.encoding import encode_json
-from coord.wire.conditions import set_conditions
+from coord.wire.conditions import is_served, set_conditions
 from coord.wire.json import to_json_dict
 
 SLICE_MEMBERS: Final = 100
@@ -22,7 +22,7 @@ SLICE_MEMBERS: Final = 100
 SLICE_BYTES: Final = 4096
 """The same for serialized groups. Converting them to JSON takes about 3 ms."""
 SLOTS_MAX: Final = 64
-"""For a group with more slots, only vacant and moving slots are sent."""
+"""For a group with more slots, only those that move or that no member serves are sent."""
 
 
 class DashboardState:
@@ -152,6 +152,7 @@ async def _extract_leases(group: types_pb2.Group) -> dict[str, list[int | None]]
 
 def _trim_slots(group: types_pb2.Group) -> None:
     if len(group.slots) > SLOTS_MAX:
-        notable = [slot for slot in group.slots if not slot.owner or slot.moving_to]
+        notable = [slot for slot in group.slots if not is_served(slot) or slot.moving_to]
+        notable.sort(key=lambda slot: bool(slot.owner))
         del group.slots[:]
         group.slots.extend(notable[:SLOTS_MAX])

@@ -1,6 +1,6 @@
 """Builds DNS responses about groups, from query bytes to response bytes. `dns` has the sockets.
 
-    _primary._tcp.GROUP.coord.internal   SRV              port and target of the primary
+    _primary._tcp.GROUP.coord.internal   SRV              port and target of the serving primary
     primary.GROUP.coord.internal         A, AAAA, CNAME   its address; GROUP alone is an alias
     standby.GROUP, _standby._tcp.GROUP   the same for every standby that is in service
 
@@ -28,6 +28,7 @@ from dns.rdata import Rdata
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SOA, SRV, A, RdataType
 
+from coord.core.availability import is_served
 from coord.core.ids import GroupName
 from coord.core.state import Group, Session, State
 from coord.net.addresses import split_host_port
@@ -161,7 +162,8 @@ def _find_group(state: State, name: str) -> Group | None:
 
 
 def _primaries(state: State, group: Group) -> Iterator[Session]:
-    return (state.sessions[owner] for owner in owners_of(group) if owner in state.sessions)
+    serving = {slot.owner for slot in group.slots if is_served(slot)}
+    return (state.sessions[owner] for owner in serving if owner in state.sessions)
 
 
 def _standbys(coordinator: Coordinator, group: Group) -> Iterator[Session]:

@@ -24,6 +24,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.core.availability import count_without_primary
 from coord.core.events import Event, Moved, Renewed, TakenOver
 from coord.core.failsafe import why_exposed
 from coord.core.fsm.transfers import is_eligible
@@ -111,7 +112,11 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     ),
     "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
     "coord_slots": ("Number of slots in the group.", ("group",)),
-    "coord_slots_without_primary": ("Slots without a primary.", ("group",)),
+    "coord_slots_without_primary": (
+        "Slots that are vacant, or whose owner is starting or failing. A new owner is not counted "
+        "in the first 10 s after a planned move.",
+        ("group",),
+    ),
     "coord_paused": ("1 if automatic failover of the group is paused, else 0.", ("group",)),
     "coord_lease_seconds": ("Shortest lease duration among the group's primaries.", ("group",)),
     "coord_lease_margin_seconds": (
@@ -160,7 +165,7 @@ COMMIT_BUCKETS_S: Final = (0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1, 0.
 ACK_BUCKETS_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5)
 HISTOGRAMS: Final[dict[str, tuple[str, tuple[str, ...], tuple[float, ...]]]] = {
     FAILOVER: (
-        "Time from the last contact with the old primary until the new one acknowledged.",
+        "Time from the last contact with the old primary until the new one served.",
         ("cause",),
         FAILOVER_BUCKETS_S,
     ),
@@ -440,7 +445,8 @@ def _sample_group(
     yield "coord_standbys_unfit", labels, len(unfit)
     # A deleted group in failsafe mode can remain for a long time, and needs no primary.
     if not (group.deleting and group.failsafe is not None):
-        yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
+        age_ms = coordinator.cluster_clock.age_ms
+        yield "coord_slots_without_primary", labels, count_without_primary(state, group, age_ms)
         yield from _sample_failsafe(state, group, described)
     newest = last_failover(state.history.get(group.name, ()))
     if newest is not None:

@@ -1,7 +1,9 @@
 """Health probes for load balancers and supervisors: 200 or 503, to GET, HEAD and OPTIONS.
 
 HAProxy and cloud load balancers find the primary by probing `/primary/GROUP/MEMBER` for each
-member. The responses are routing hints and can be out of date; for safety, check terms where the
+member. It passes only for an owner that serves, which includes one that is draining.
+
+The responses are routing hints and can be out of date; for safety, check terms where the
 write happens (`coord.fencing`). A node without a quorum cannot know the current roles, so it
 returns 503 for everything but `/healthz`.
 """
@@ -10,7 +12,9 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
+from coord.core.availability import is_served
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
+from coord.core.serving import slot_state
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.freshness import measure_freshness
@@ -59,6 +63,7 @@ class Probes:
         owner, index, slot = self._owner(request, group)
         if owner is None:
             raise Unavailable(f"{group.name} has no primary now")
+        _require_serving(group, owner.member, [slot])
         if "json" not in request.headers.get("Accept", ""):
             return _ok(owner.address or owner.member)
         return web.json_response(
@@ -72,17 +77,15 @@ class Probes:
         )
 
     async def _primary(self, request: web.Request) -> web.Response:
-        """Succeed if the member owns a slot of the group, or with `?slot=N` that slot."""
+        """Succeed if the member serves a slot of the group, or with `?slot=N` that slot."""
         group = self._group(request)
         member = request.match_info["member"]
-        if "slot" in request.query:
-            owner = self._owner(request, group)[0]
-            owns = owner is not None and owner.member == member
-        else:
-            session = self._coordinator.state.session_of(group.name, MemberId(member))
-            owns = session is not None and session.handle in owners_of(group)
-        if not owns:
+        slots = (self._owner(request, group)[2],) if "slot" in request.query else group.slots
+        session = self._coordinator.state.session_of(group.name, MemberId(member))
+        owned = [slot for slot in slots if session is not None and slot.owner == session.handle]
+        if not owned:
             raise Unavailable(f"{member} is not primary of {group.name}")
+        _require_serving(group, member, owned)
         return _ok(f"{member} is primary of {group.name}")
 
     async def _standby(self, request: web.Request) -> web.Response:
@@ -115,6 +118,15 @@ class Probes:
             )
         slot = group.slots[index]
         return self._coordinator.state.sessions.get(slot.owner), index, slot
+
+
+def _require_serving(group: Group, member: str, owned: list[Slot]) -> None:
+    """The response omits the member's own explanation, because probes need no credentials."""
+    if not any(map(is_served, owned)):
+        raise Unavailable(
+            f"{member} is {slot_state(owned[0]).value} and does not serve {group.name}; "
+            f"see: coordctl explain {group.name}"
+        )
 
 
 def owners_of(group: Group) -> frozenset[Handle]:

@@ -4,12 +4,14 @@ The nodes, `coordctl`, the dashboard and the metrics all use these functions, so
 They also work on responses from older nodes, which lack `staleness` and `condition`.
 """
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.core.serving import SlotState
 
 NO_LEADER_WARNING = "no leader answers"
 """Begins the warning of a node that answers in place of the leader. Older nodes send only this."""
@@ -20,6 +22,8 @@ STALE_SUMMARIES = {
     "catching_up": "catching up",
     "no_leader": "no leader",
 }
+NOT_SERVING = (SlotState.STARTING.value, SlotState.FAILING.value)
+"""The states of an owner that gets no callers. Older nodes send no state: their owners serve."""
 
 
 class Condition(StrEnum):
@@ -60,8 +64,27 @@ def staleness_of(response: Message) -> types_pb2.Staleness | None:
     return None
 
 
-def assess_group(group: types_pb2.Group, staleness: types_pb2.Staleness | None) -> Assessment:
-    """The group's condition, with the most important reason for it."""
+def is_served(slot: types_pb2.Slot) -> bool:
+    return bool(slot.owner) and slot.state not in NOT_SERVING
+
+
+def describe_not_serving(slots: Iterable[types_pb2.Slot]) -> list[str]:
+    """A line for each owner that is failing, then for each that is starting."""
+    lines = [
+        f"{slot.owner} is {slot.state}: {slot.state_detail or 'it does not serve'}"
+        for slot in sorted(
+            (slot for slot in slots if slot.state in NOT_SERVING),
+            key=lambda slot: slot.state != SlotState.FAILING.value,
+        )
+    ]
+    return list(dict.fromkeys(lines))
+
+
+def assess_group(
+    group: types_pb2.Group, staleness: types_pb2.Staleness | None, *, handover: bool = False
+) -> Assessment:
+    """The group's condition, with the most important reason for it. `handover`: the owners that do
+    not serve have only just got their slots in planned moves. Only a node knows that."""
     if staleness is not None:
         cause = STALE_SUMMARIES.get(staleness.cause, staleness.cause)
         owned = group.HasField("failsafe") and any(slot.owner for slot in group.slots)
@@ -76,6 +99,9 @@ def assess_group(group: types_pb2.Group, staleness: types_pb2.Staleness | None) 
         summary = "no primary" if group.spec.slots <= 1 else f"{len(vacant)} slots vacant"
         reason = vacant[0].vacant_because or "never assigned"
         return Assessment(Condition.NO_PRIMARY, f"{summary}: {reason}")
+    if not group.deleting and (lines := describe_not_serving(group.slots)):
+        expected = handover or group.condition == Condition.WARNING
+        return Assessment(Condition.WARNING if expected else Condition.NO_PRIMARY, lines[0])
     if warning := _main_warning(group):
         return Assessment(Condition.WARNING, warning)
     manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL

@@ -8,6 +8,7 @@ groups:
   - name: coord
     rules:
       - alert: CoordGroupWithoutPrimary
+        # An owner that is starting or failing is no primary, except just after a planned move.
         # A group that has never had a member is not an outage. One that waits for a former primary
         # may still be served by it, and has its own alert.
         expr: >-
@@ -18,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.group }} has no primary"
-          description: "Slots without an owner: {{ $value }}. For the cause, run: coordctl explain {{ $labels.group }}"
+          description: "Slots that no member serves: {{ $value }}. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordNoMajority
         # The last line covers nodes that have disappeared from service discovery.

@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
               summary: payments has no primary
-              description: "Slots without an owner: 1. For the cause, run: coordctl explain payments"
+              description: "Slots that no member serves: 1. For the cause, run: coordctl explain payments"
       - {eval_time: 60s, alertname: CoordNoMajority}
 
   - name: the majority is lost, then the last node too
@@ -257,7 +257,7 @@ tests:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
               summary: payments has no primary
-              description: "Slots without an owner: 1. For the cause, run: coordctl explain payments"
+              description: "Slots that no member serves: 1. For the cause, run: coordctl explain payments"
 
   - name: one wall clock stays behind, and another jumps briefly
     interval: 10s

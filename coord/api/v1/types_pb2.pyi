@@ -212,7 +212,7 @@ class Slot(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock")
+    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -247,6 +247,7 @@ class Member(_message.Message):
     REPLICATION_FIELD_NUMBER: _ClassVar[int]
     UNFIT_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    SLOT_STATE_FIELD_NUMBER: _ClassVar[int]
     id: str
     role: Role
     state: str
@@ -274,7 +275,8 @@ class Member(_message.Message):
     replication: Replication
     unfit: str
     host_clock: str
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ...) -> None: ...
+    slot_state: str
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ...) -> None: ...
 
 class Replication(_message.Message):
     __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")

@@ -48,7 +48,7 @@ def history(settings: CliSettings, group: str, limit: int) -> None:
     A delay has three phases:
       DETECT  from the last contact with the old primary until coord acted
       DECIDE  waiting for a candidate, a hold time, or the old primary's release
-      ACK     until the new primary acknowledged that it had taken over
+      ACK     until the new primary reported that it serves
 
     \b
     Examples:

@@ -10,7 +10,7 @@ from coord.cli.commands.drain import run_drain
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
 from coord.cli.rpc.endpoints import connect
-from coord.wire.conditions import staleness_of
+from coord.wire.conditions import NOT_SERVING, staleness_of
 from coord.wire.replication import decode_replication
 
 HEALTH_NAMES = {
@@ -83,6 +83,9 @@ def _format_stale_row(entry: types_pb2.Member) -> list[str | Cell]:
 def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
     primary = entry.role == types_pb2.ROLE_PRIMARY
     role = "primary" if primary else "standby" if entry.role == types_pb2.ROLE_STANDBY else "-"
+    role_colour = WARN if entry.slot_state in NOT_SERVING else GOOD if primary else ""
+    if entry.slot_state not in ("", "serving"):
+        role += f" ({entry.slot_state})"
     live = entry.state == "live"
     notes = [HEALTH_NAMES.get(entry.health, "?") if live else "-"]
     if entry.unfit and entry.health != types_pb2.HEALTH_FAILED:
@@ -105,7 +108,7 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
     )
     return [
         Cell(entry.id, bold=primary),
-        Cell(role, GOOD if primary else "", bold=primary),
+        Cell(role, role_colour, bold=primary),
         Cell(entry.state, "" if live else WARN),
         entry.address or "-",
         entry.zone or "-",

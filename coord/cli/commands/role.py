@@ -8,11 +8,14 @@ from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
+from coord.cli.output.render import WARN, colorize
 from coord.cli.rpc.endpoints import connect
+from coord.core.serving import SlotState
 from coord.net.addresses import split_host_port
+from coord.wire.conditions import NOT_SERVING
 
 # Exit codes of an OCF resource agent's `monitor` action.
-PRIMARY, STANDBY, NONE = 8, 0, 7
+PRIMARY, FAILED_PRIMARY, STANDBY, NONE = 8, 9, 0, 7
 
 
 @click.command(cls=Command)
@@ -35,8 +38,11 @@ def role(settings: CliSettings, group: str, member: str | None, libpq: bool) -> 
 
     \b
     Exit codes with --member, as OCF resource agents use them:
-      8  primary     0  standby     7  none: no live session
-    Without --member: 0, or 7 if there is no primary. Errors use 3 and 4 as usual.
+      8  primary     9  primary, but failing     0  standby     7  none: no live session
+    Without --member: 0, or 7 if no primary serves. Errors use 3 and 4 as usual.
+
+    A primary that is still starting gets 8 with --member, so that its own program can ask. Without
+    --member, it is printed only once it serves.
 
     The role can change right after the answer. To run a job that must never run twice at the same
     time, use `coordctl lock`.
@@ -56,14 +62,20 @@ def role(settings: CliSettings, group: str, member: str | None, libpq: bool) -> 
     elif member:
         text, code = find_role(member, members)
         result = {"group": group, "member": member, "role": text}
+        result["state"] = next((entry.slot_state for entry in members if entry.id == member), "")
     else:
         owners = [entry for entry in members if entry.role == types_pb2.ROLE_PRIMARY]
-        text, code = "\n".join(entry.id for entry in owners) or "none", 0 if owners else NONE
-        result = {"group": group, "primaries": [entry.id for entry in owners]}
+        serving = [entry.id for entry in owners if entry.slot_state not in NOT_SERVING]
+        text, code = "\n".join(serving) or "none", 0 if serving else NONE
+        result = {"group": group, "primaries": serving}
     if settings.as_json:
         settings.show_json(result)
     else:
         echo_verbatim(text)
+        for entry in members:
+            if entry.slot_state in NOT_SERVING and member in (None, "", entry.id):
+                note = f"{entry.id} is {entry.slot_state}; see: coordctl explain {group}"
+                click.echo(colorize(note, WARN), err=True)
     click.get_current_context().exit(code)
 
 
@@ -71,7 +83,8 @@ def find_role(name: str, members: Iterable[types_pb2.Member]) -> tuple[str, int]
     """The member's role and its OCF code."""
     for entry in members:
         if entry.id == name and entry.role == types_pb2.ROLE_PRIMARY:
-            return "primary", PRIMARY
+            failing = entry.slot_state == SlotState.FAILING.value
+            return "primary", FAILED_PRIMARY if failing else PRIMARY
         if entry.id == name and entry.role == types_pb2.ROLE_STANDBY:
             return "standby", STANDBY
     return "none", NONE

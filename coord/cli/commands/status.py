@@ -30,6 +30,7 @@ from coord.wire.conditions import (
     assess_cluster,
     assess_group,
     can_take_over,
+    is_served,
     staleness_of,
 )
 from coord.wire.replication import decode_replication
@@ -129,11 +130,11 @@ def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, s
 def format_headline(response: admin_pb2.GetStatusResponse) -> str:
     up = sum(node.role != "unreachable" for node in response.nodes)
     leaders = join_names(node.name for node in response.nodes if node.role == "leader")
-    owned = sum(all(slot.owner for slot in group.slots) for group in response.groups)
+    served = sum(all(map(is_served, group.slots)) for group in response.groups)
     parts = [
         f"{up} of {pluralize(len(response.nodes), 'node')} up",
         f"leader {leaders} (raft term {response.header.raft_term})" if leaders else "no leader",
-        f"{owned} of {pluralize(len(response.groups), 'group')} with a primary",
+        f"{served} of {pluralize(len(response.groups), 'group')} with a primary",
     ]
     if staleness := staleness_of(response):
         parts[-1] = "primaries unknown"

@@ -7,7 +7,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.output.render import BAD, GOOD, WARN, colorize, format_time_of_day, pluralize
 from coord.cli.output.transitions import OUTAGES, format_cause, format_delay, format_movement
+from coord.core.serving import SlotState
 from coord.system import SystemClock
+from coord.wire.conditions import NOT_SERVING, describe_not_serving, is_served
 
 MAX_SLOTS_LISTED = 4
 """For a group with more slots, only the number of owners is printed."""
@@ -72,13 +74,21 @@ def format_owners(group: types_pb2.Group) -> str:
     owners = {slot.owner for slot in group.slots} - {""}
     vacant = sum(not slot.owner for slot in group.slots)
     text = f"{len(group.slots)} slots on {pluralize(len(owners), 'member')}"
-    return f"{text}, {colorize(f'{vacant} vacant', BAD)}" if vacant else text
+    not_served = sum(slot.state in NOT_SERVING for slot in group.slots)
+    for count, what in ((vacant, "vacant"), (not_served, "not served")):
+        if count:
+            text += f", {colorize(f'{count} {what}', BAD)}"
+    return text
 
 
 def _format_owner(slot: types_pb2.Slot, *, single_slot: bool) -> str:
     prefix = "" if single_slot else f"slot {slot.index}: "
     if slot.owner:
-        return f"{prefix}{slot.owner} is primary (term {slot.term})"
+        text = f"{prefix}{slot.owner} is primary (term {slot.term})"
+        if is_served(slot):
+            return text
+        detail = f": {slot.state_detail}" if slot.state_detail else ""
+        return f"{text}, but {colorize(f'{slot.state}{detail}', BAD)}"
     return prefix + colorize("no primary", BAD) + f" ({slot.vacant_because or 'never assigned'})"
 
 
@@ -107,6 +117,27 @@ def format_differences(
         # transition.
         if slot.term != previous.term and (group.name, slot.index) not in explained:
             yield _format_owner(slot, single_slot=len(group.slots) == 1)
+    same_term = [
+        slot for slot in changed if slot.index in old and slot.term == old[slot.index].term
+    ]
+    yield from _format_state_changes([old[slot.index] for slot in same_term], same_term)
+
+
+def _format_state_changes(
+    before: list[types_pb2.Slot], slots: list[types_pb2.Slot]
+) -> Iterator[str]:
+    """One line per owner. The transition's own line says when a new owner begins to serve."""
+    known = describe_not_serving(before)
+    for line in describe_not_serving(slots):
+        if line not in known:
+            yield colorize(line, BAD)
+    recovered = {
+        slot.owner
+        for previous, slot in zip(before, slots, strict=True)
+        if previous.state == SlotState.FAILING.value and is_served(slot)
+    }
+    for owner in sorted(recovered):
+        yield colorize(f"{owner} serves again", GOOD)
 
 
 def _format_line(group: str, text: str, at_ms: int = 0) -> str:

@@ -31,12 +31,12 @@ def format_cause(transition: Transition) -> str:
 
 
 def format_delay(transition: Transition) -> str:
-    """Return the measured delay by phase, noting a pending acknowledgement."""
+    """Return the measured delay by phase, noting if the new owner has yet to serve."""
     text = (
         f"detect {format_duration(transition.detect)}, decide {format_duration(transition.decide)}"
     )
     if not transition.HasField("acknowledged"):
-        return f"{text}, not acknowledged by the new owner yet"
+        return f"{text}, the new owner does not serve yet"
     acknowledged = f"acknowledged {format_duration(transition.acknowledged)}"
     return f"{format_duration(transition.total)} ({text}, {acknowledged})"
 

@@ -10,11 +10,13 @@ from itertools import islice
 from typing import Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
+from coord.core.availability import count_without_primary, is_served
 from coord.core.ids import NO_SESSION, GroupName, Handle
 from coord.core.invariants import check
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
+from coord.core.serving import slot_state
 from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
@@ -37,7 +39,7 @@ from coord.wire.api import (
     member_to_proto,
     transition_to_proto,
 )
-from coord.wire.conditions import Condition, assess_cluster, assess_group
+from coord.wire.conditions import Condition, assess_cluster, assess_group, describe_not_serving
 from coord.wire.replication import encode_replication
 from coord.wire.schedule import appointments_to_proto
 
@@ -45,6 +47,8 @@ DEFAULT_LIMIT: Final = 100
 """Entries returned if the request sets no limit."""
 ITEMS_PER_STEP: Final = 100
 """Slots and members that are converted before the event loop runs other work: a few ms."""
+NOT_SERVING_MAX: Final = 4
+"""Owners that do not serve, with a warning each. `coordctl member list` shows all."""
 CHECK_INTERVAL_S: Final = 5.0
 """The invariant check reads the whole state, which is too slow for each dashboard refresh."""
 
@@ -141,7 +145,8 @@ class Queries:
         else:
             # The other warnings may no longer be true, and their remedies need a majority.
             message.warnings.append(staleness.message)
-        message.condition, message.summary = assess_group(message, staleness)
+        handover = not count_without_primary(state, group, self._coordinator.cluster_clock.age_ms)
+        message.condition, message.summary = assess_group(message, staleness, handover=handover)
         return message
 
     def _group_warnings(self, group: Group, message: types_pb2.Group, now_ms: int) -> list[str]:
@@ -151,7 +156,8 @@ class Queries:
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
         timeline = self._coordinator.cluster_clock.timeline
-        return group_warnings(
+        not_serving = [] if group.deleting else describe_not_serving(message.slots)
+        return not_serving[:NOT_SERVING_MAX] + group_warnings(
             state, group, message.members, now_ms, proposal, message.failsafe, timeline
         )
 
@@ -273,7 +279,12 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
         report = member_facts.report if member_facts else NO_REPORT
         candidate = Candidate(session=session, report=report, load=len(live.slots))
         live.ineligible = why_ineligible(state, group.spec, candidate, furthest)
-        if not live.slots:
+        if live.slots:
+            slots = (group.slots[number] for number in live.slots)
+            live.slot_state = slot_state(
+                next(filter(is_served, slots), group.slots[live.slots[0]])
+            ).value
+        else:
             live.unfit = why_unfit(group, report)
         messages.append(live)
     messages.sort(key=lambda member: (not member.slots, not member.role, member.id))

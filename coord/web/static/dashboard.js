@@ -2,7 +2,7 @@
 // modules are served as they are, without a framework or a build step.
 
 import { isCurrent, cluster, applyEvent, live, lastFailover } from "./cluster.js";
-import { stateFor, stateOf } from "./cluster.js";
+import { overdue, stateFor, stateOf } from "./cluster.js";
 import { elapsed, updateElapsed, find, html, mark, ms, plural, compact } from "./elements.js";
 import { formatElapsed, formatSize, formatDuration, warnings } from "./elements.js";
 import { showFailovers } from "./failovers.js";
@@ -109,6 +109,7 @@ function showHeadline() {
   else headline = connectedHeadline(latest, groups, vacantGroups);
   let state = isCurrent() ? stateFor(latest.condition) : "bad";
   if (state === "ok" && messages.length) state = "warn"; // About the node that serves this page.
+  if (state === "ok" && groups.some((group) => overdue(group).length)) state = "warn";
   const h1 = find("headline").querySelector("h1");
   // Screen readers announce every assignment, so set the title only when it changes.
   if (h1.textContent !== headline.title) h1.textContent = headline.title;

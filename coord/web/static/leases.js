@@ -1,6 +1,6 @@
 // Live countdown of leases, and replication lag.
 
-import { isCurrent, cluster } from "./cluster.js";
+import { isCurrent, cluster, hasMissedHeartbeat } from "./cluster.js";
 import { html, ms, formatDuration } from "./elements.js";
 
 const LOW = 0.34; // Two heartbeats in a row are late: members send one every third of a lease.
@@ -17,7 +17,7 @@ function leftMs({ group, member, ms: length }) {
   const [left, silent] = reported;
   // Heartbeats are about as frequent as events. Assume that a punctual member stays punctual, and
   // let the bar run out only for one that has already missed a heartbeat.
-  const minimum = silent < length / 2 ? length / 2 : 0;
+  const minimum = hasMissedHeartbeat(silent, length) ? 0 : length / 2;
   return Math.max(minimum, left - (performance.now() - cluster.at));
 }
 

@@ -2,7 +2,7 @@
 
 import { groupActions, memberActions } from "./actions.js";
 import { cluster, isCurrent, live, lastFailover, owners, vacant } from "./cluster.js";
-import { summarize, stateOf } from "./cluster.js";
+import { isNotServing, overdue, summarize, stateOf, warningsOf } from "./cluster.js";
 import {
   html,
   mark,
@@ -81,11 +81,12 @@ export class Row {
     // Do not re-render unchanged content, which would clear a text selection.
     const newest = lastFailover(group);
     const { verdicts, successor } = explanation;
-    const filled = JSON.stringify([group, verdicts, successor, drills, newest?.total, session]);
+    const notes = warningsOf(group);
+    const filled = JSON.stringify([group, notes, verdicts, successor, drills, newest?.total, session]);
     if (filled === this.filled) return;
     this.filled = filled;
     const parts = [
-      group.warnings.length > 1 && warnings(group.warnings),
+      notes.length > 1 && warnings(notes),
       html("div.top", this.explanation, groupActions(group, successor)),
       group.members.length > 0 && memberTable(group, explanation),
       html("dl.facts", facts(group, newest, drills)),
@@ -111,8 +112,20 @@ function primary(group) {
     return html("span.who", `last known: ${last ?? "nobody"}`);
   }
   if (group.spec.slots > 1) return shares(group, owning);
-  if (owning.length) return [html("span.who", owning[0].id), lease(group, owning[0])];
+  const [owner] = owning;
+  if (owner) return [html("span.who", owner.id, tags(group, owner)), lease(group, owner)];
   return html("span.who.nobody", stateOf(group) === "idle" ? "nobody yet" : "nobody");
+}
+
+// What is unusual about an owner: the state of its slots, and overdue heartbeats.
+function tags(group, member) {
+  if (!isCurrent()) return [];
+  const state = member.slot_state;
+  const tag = (level, text) => [" ", html(`span.state.${level}`, text)];
+  return compact([
+    state && state !== "serving" ? tag(state === "failing" ? "bad" : "warn", state) : null,
+    overdue(group).includes(member.id) && tag("bad", "overdue"),
+  ]);
 }
 
 function shares(group, owning) {
@@ -127,7 +140,9 @@ function shares(group, owning) {
     html(
       "span.shares",
       { "aria-hidden": "true" },
-      owning.map((member) => share("i", member.id, member.slots.length)),
+      owning.map((member) =>
+        share(isNotServing(member.slot_state) ? "i.empty" : "i", member.id, member.slots.length),
+      ),
       free > 0 && share("i.empty", "nobody", free),
     ),
   ];
@@ -176,6 +191,8 @@ function memberRow(group, member, explanation) {
     html(
       "td",
       roleOf(group, member),
+      tags(group, member),
+      stateDetail(group, member),
       member.drained && html("span.dim", { title: member.drained }, "drained"),
       member.state === "refused" && html("span.dim", "refused"),
     ),
@@ -198,6 +215,11 @@ function roleOf(group, member) {
   if (member.slots.length && group.spec.slots > 1) return plural(member.slots.length, "slot");
   if (member.slots.length) return html("strong", "Primary");
   return { left: "Left", lost: "Lost" }[member.state] ?? "Standby";
+}
+
+function stateDetail(group, member) {
+  const slot = group.slots.find(({ owner, state_detail }) => owner === member.id && state_detail);
+  return isCurrent() && slot && html("span.dim", slot.state_detail);
 }
 
 const replicates = (group) => group.members.some((member) => member.replication);
@@ -257,6 +279,9 @@ function failsafeFacts({ failsafe, spec }, fact) {
   ];
 }
 
+const router = ({ id, address, protocol }) =>
+  html("div", id, html("span.dim", ` ${protocol}, ${address}`));
+
 function facts(group, newest, drills) {
   const fact = (name, ...value) => html("div", html("dt", name), html("dd", value));
   const { spec } = group;
@@ -271,6 +296,7 @@ function facts(group, newest, drills) {
     fact("Failover", automatic ? "automatic" : "manual", group.pause && ", paused"),
     fact("Failback", back),
     ...failsafeFacts(group, fact),
+    group.routers.length > 0 && fact("Routers", group.routers.map(router)),
     newest && fact("Last failover", formatDuration(ms(newest.total))),
     ms(spec.objective) > 0 && fact("Objective", `at most ${formatDuration(ms(spec.objective))}`),
     drill && fact("Last drill", drill.passed ? "passed, " : "failed, ", timestamp(drill.at)),

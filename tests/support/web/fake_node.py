@@ -13,8 +13,10 @@ from coord.core.ids import GroupName, Handle, LogIndex, MemberId, NodeName, Sess
 from coord.core.state import Group, GroupSpec, Member, Session, Slot, State
 from coord.engine.interface import EngineStatus, RaftRole
 from coord.errors import NotFound, Unavailable
+from coord.node.cluster_clock import ClusterClock
 from coord.node.interface import Header, MemberFacts
 from coord.store.v1 import peer_pb2
+from coord.system import SystemClock
 
 NODES = (NodeName("n1"), NodeName("n2"), NodeName("n3"))
 
@@ -41,6 +43,9 @@ class FakeNode:
             first_index=LogIndex(1),
             quorum=True,
         )
+    )
+    cluster_clock: ClusterClock = field(
+        default_factory=lambda: ClusterClock(NODES[0], SystemClock())
     )
     listeners: list[Callable[[Sequence[Event]], None]] = field(default_factory=list)
 
