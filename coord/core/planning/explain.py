@@ -16,6 +16,7 @@ from coord.core.planning.assignment import (
     why_blocked,
     why_blocked_by_restore,
 )
+from coord.core.planning.catch_up import why_behind
 from coord.core.planning.failsafe_status import (
     END_RESTORE_WAIT,
     Readiness,
@@ -117,6 +118,11 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary.append(f"{proposed[0].upper()}{proposed[1:]}")
     unfit = _find_unfit(group, ranking)
     summary += [_describe_unfit(member, why) for member, why in unfit.items()][:8]
+    summary += [
+        f"A planned move to {c.session.member} waits, because {why}."
+        for c in ranking.eligible
+        if c.session.member not in unfit and (why := why_behind(view, group, SlotIndex(0), c))
+    ][:8]
     members = view.state.members.get(group.name, {}).values()
     summary += _describe_replication(view, members)[:8]
     summary += _describe_probes(view, members)[:8]

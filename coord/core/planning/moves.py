@@ -3,7 +3,7 @@
 The reasons, in order: the group is deleted or has fewer slots, the member is removed or drained,
 the owner is unhealthy and a healthier standby exists, a member of higher priority is back
 (failback), the load is uneven. Except for a removal, an owner is asked only if another member would
-be granted the slot now.
+be granted the slot now. A drain and a failback also wait until that member has caught up.
 """
 
 from collections.abc import Sequence
@@ -13,6 +13,7 @@ from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.fsm.transfers import drained_place, is_eligible
 from coord.core.ids import NO_SESSION, Handle, MemberId, MonoMs, SlotIndex, Term
 from coord.core.planning.assignment import choose, rank_for, why_blocked
+from coord.core.planning.catch_up import why_behind
 from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.placement import Recipient, rebalance, spread
 from coord.core.planning.ranking import HEALTHY, NO_REPORT, Candidate, rank, why_unfit
@@ -40,6 +41,8 @@ class Timers:
 
     failback: tuple[Handle, MonoMs] | None = None
     """The session to fail back to, and since when it has been fit."""
+    drained: tuple[Handle, MonoMs] | None = None
+    """The drained owner whose slots move next, and since when this leader has known that."""
     requested: tuple[SlotIndex, Term, MemberId] | None = None
     """The last request, until its outcome is known: slot, term and owner."""
     backoff_ms: int = 0
@@ -60,7 +63,7 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
         return proposal, None
     if group.slots[0].release:
         return None, None
-    proposal, drain_ms = _plan_drain(view, group, drain_queue)
+    proposal, drain_ms = _plan_drain(view, group, timers, drain_queue)
     if proposal or group.pause or group.spec.failover == FailoverMode.MANUAL:
         return proposal, drain_ms
     if any(slot.owner == NO_SESSION for slot in group.slots):
@@ -160,27 +163,36 @@ def _plan_removal(view: View, group: Group) -> Proposal | None:
     return None
 
 
-def _plan_drain(view: View, group: Group, drain_queue: DrainQueue) -> Plan:
+def _plan_drain(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
     """Moves slots off drained members as soon as another member can take them."""
-    state = view.state
+    state, previous, timers.drained = view.state, timers.drained, None
     for handle in {slot.owner: None for slot in group.slots if slot.owner != NO_SESSION}:
         session = state.sessions[handle]
         member = state.members[group.name][session.member]
         place = drained_place(state, session)
         if not member.drained and not place:
             continue
-        uncertain = frozenset(
-            c.session.handle for c in view.candidates(group) if _is_uncertain(view, c)
-        )
-        free = dict.fromkeys(_owned_slots(group, handle)[: _round_size(group)], Cause.DRAINED)
-        grants = choose(view, group, free, without=uncertain | {handle}).grants
+        since_ms = previous[1] if previous and previous[0] == handle else view.leases.now_ms
+        timers.drained = (handle, since_ms)
+        slots = _owned_slots(group, handle)[: _round_size(group)]
+        candidates = {c.session.handle: c for c in view.candidates(group)}
+        uncertain = frozenset(h for h, c in candidates.items() if _is_uncertain(view, c))
+        behind = {
+            h for h, c in candidates.items() if h != handle and why_behind(view, group, slots[0], c)
+        }
+        free = dict.fromkeys(slots, Cause.DRAINED)
+        grants = choose(view, group, free, without=uncertain | behind | {handle}).grants
         if not grants:
-            return None, RECHECK_MS if uncertain else None
+            return None, RECHECK_MS if uncertain or behind else None
+        if any(why_behind(view, group, g.slot, candidates[g.to], since_ms) for g in grants):
+            return None, RECHECK_MS
         if not member.drained and not drain_queue.may_leave(view, group.name):
             return None, POLL_MS
         why = f"{place.replace(':', ' ')} is drained" if place else "the member is drained"
+        # Without a name, a member that is behind could rank first by the time of the release.
+        to = [state.sessions[grant.to].member for grant in grants] if behind else []
         return _request_release(
-            view, group, [grant.slot for grant in grants], Cause.DRAINED, why
+            view, group, [grant.slot for grant in grants], Cause.DRAINED, why, to
         ), None
     return None, None
 
@@ -228,6 +240,8 @@ def _failback(
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
     if behind or best.in_start_grace or _is_uncertain(view, best):
+        return None, RECHECK_MS
+    if why_behind(view, group, SlotIndex(0), best, MonoMs(now_ms + left_ms)):
         return None, RECHECK_MS
     reason = f"{to.member} has priority {to.priority} and is fit again"
     return _request_release(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None

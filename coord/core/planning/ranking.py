@@ -1,9 +1,9 @@
 """Ranks the candidates for a slot, deterministically and with a reason for each verdict.
 
 The criteria, in order: recent heartbeats, health, highest progress (with `by_progress`),
-replication not stopped, past the start grace period, priority, zone preference, replicating, oldest
-session, member ID. Ineligible members are listed too. The verdicts are recorded with the transition
-and displayed verbatim.
+replication not stopped, no large replay lag, past the start grace period, priority, zone
+preference, least replay lag, replicating, oldest session, member ID. Ineligible members are listed
+too. The verdicts are recorded with the transition and displayed verbatim.
 """
 
 from collections.abc import Mapping
@@ -15,6 +15,10 @@ from coord.core.replication import Replication, ReplicationState
 from coord.core.state import Group, GroupSpec, Session, State, Verdict, ZonePreference
 
 HEALTHY, DEGRADED, FAILED = 0, 1, 2
+SMALL_LAG_MS = 1000
+"""A replay lag, or a difference between two, up to this is ignored."""
+LARGE_LAG_MS = 5000
+"""A larger difference in replay lag counts before the operator's preferences."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +31,11 @@ class Report:
     progress: int = -1
     """In the group's own units. -1: not reported."""
     replication: Replication | None = None
+
+    @property
+    def lag_ms(self) -> int:
+        """0 if it is unknown."""
+        return (self.replication.lag_ms or 0) if self.replication else 0
 
 
 NO_REPORT = Report()
@@ -100,13 +109,14 @@ def rank(
     last_region: str = "",
 ) -> Ranking:
     """Ranks the candidates. Lag is measured against `max_progress`."""
-    accepted: list[tuple[tuple[object, ...], str, Candidate]] = []
+    eligible: list[Candidate] = []
     rejections: dict[MemberId, str] = {}
     for candidate in candidates:
         if reason := why_ineligible(state, group.spec, candidate, max_progress):
             rejections[candidate.session.member] = reason
         else:
-            accepted.append((*_score(group.spec, candidate, last_zone, last_region), candidate))
+            eligible.append(candidate)
+    accepted = [(*_score(group.spec, c, eligible, last_zone, last_region), c) for c in eligible]
     accepted.sort(key=lambda item: item[0])
     verdicts = [
         Verdict(
@@ -141,8 +151,18 @@ def why_ineligible(state: State, spec: GroupSpec, candidate: Candidate, max_prog
     return ""
 
 
+def _count_sooner(report: Report, rivals: list[Candidate], margin_ms: int) -> int:
+    """How many rivals have at least as much data, and a replay lag smaller by over `margin_ms`."""
+    if report.lag_ms <= margin_ms:
+        return 0
+    return sum(
+        rival.report.progress >= report.progress and rival.report.lag_ms < report.lag_ms - margin_ms
+        for rival in rivals
+    )
+
+
 def _score(
-    spec: GroupSpec, candidate: Candidate, last_zone: str, last_region: str
+    spec: GroupSpec, candidate: Candidate, rivals: list[Candidate], last_zone: str, last_region: str
 ) -> tuple[tuple[object, ...], str]:
     """The candidate's sort key (lowest first) and the text for its verdict."""
     session, report = candidate.session, candidate.report
@@ -163,6 +183,8 @@ def _score(
         facts.append(
             f"progress {report.progress}" if report.progress >= 0 else "no progress reported"
         )
+    if report.lag_ms > SMALL_LAG_MS:
+        facts.append(f"{report.lag_ms / 1000:.1f} s behind")
     if session.priority:
         facts.append(f"priority {session.priority}")
     if zone == 0 and last_zone and spec.zone_preference != ZonePreference.NONE:
@@ -172,11 +194,13 @@ def _score(
         report.health,
         -report.progress if spec.by_progress else 0,
         replication is not None and replication.state == ReplicationState.STOPPED,
+        _count_sooner(report, rivals, LARGE_LAG_MS),
         candidate.in_start_grace,
         -session.priority,
         zone,
         # Prefer the same region, which is closer to clients and other members.
         spec.zone_preference != ZonePreference.NONE and session.region != last_region,
+        _count_sooner(report, rivals, SMALL_LAG_MS),
         # Only a tie-break: standbys notice the death of their primary at different times.
         replication is not None and not replication.replicating,
         session.opened_index,

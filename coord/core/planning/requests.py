@@ -8,8 +8,9 @@ from dataclasses import replace
 from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
-from coord.core.ids import NO_SESSION, GroupName, MemberId, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, MemberId, MonoMs, SlotIndex
 from coord.core.planning.assignment import choose, failover_command, must_hold, rank_for
+from coord.core.planning.catch_up import why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
@@ -105,9 +106,11 @@ def switchover(
     actor: str = "",
     request_id: str = "",
     cause: Cause = Cause.SWITCHOVER,
+    since_ms: MonoMs | None = None,
 ) -> AskRelease:
     """Builds a planned handover, which asks the owner to release. An empty `to` selects the best
-    standby."""
+    standby. If the successor only has to catch up, the Conflict has the fact `behind`. For
+    `since_ms`, see `why_behind`."""
     group = get_group(view, name)
     current = get_slot(group, slot)
     owner = view.state.sessions.get(current.owner)
@@ -136,9 +139,14 @@ def switchover(
             raise Conflict(
                 f"no standby of '{name}' is fit to take over ({why or 'there is none'})", group=name
             )
-        target = min(ranking.eligible, key=lambda c: bool(why_unfit(group, c.report))).session
+        target = min(
+            ranking.eligible,
+            key=lambda c: (
+                bool(why_unfit(group, c.report)),
+                bool(why_behind(view, group, slot, c)),
+            ),
+        ).session
         to = target.member
-    # A disconnected standby is accepted: the primary's server may be what has failed.
     report = view.reports.get(target.handle, NO_REPORT)
     if report.replication and report.replication.state == ReplicationState.STOPPED:
         raise Conflict(
@@ -146,6 +154,16 @@ def switchover(
             f"{failover_command(group, slot, to)}",
             group=name,
             member=to,
+        )
+    successor = next(c for c in view.candidates(group) if c.session is target)
+    if behind := why_behind(view, group, slot, successor, since_ms):
+        raise Conflict(
+            f"'{to}' cannot take over '{name}' yet: {behind}. '{owner.member}' stays primary; try "
+            f"again when coordctl status shows that '{to}' has caught up, or accept that nobody "
+            f"serves until then: {failover_command(group, slot, to)}",
+            group=name,
+            member=to,
+            behind=behind,
         )
     return AskRelease(
         request_id=request_id,

@@ -10,6 +10,7 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import NO_SESSION, GroupName, SlotIndex
+from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
@@ -98,12 +99,16 @@ class Drills:
         primary = state.owner_of(group.name)
         if primary is None:
             raise Conflict(f"'{group.name}' has no primary to drill with", group=group.name)
-        explanation = explain(self._coordinator.leader_view(), group.name)
+        view = self._coordinator.leader_view()
+        explanation = explain(view, group.name)
         if not explanation.successor:
             reason = explanation.obstacle or "no standby is eligible"
             raise Conflict(
                 f"a drill of '{group.name}' would be an outage: {reason}", group=group.name
             )
+        # Refuses a successor that is behind. Only a switchover can choose another one.
+        to = "" if kind == "switchover" else explanation.successor
+        requests.switchover(view, group.name, SlotIndex(0), to)
         if kind != "switchover" and not primary.drillable:
             raise Conflict(
                 f"'{primary.member}' does not allow crash or freeze drills; run a "

@@ -20,6 +20,7 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
+from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
@@ -291,6 +292,12 @@ class Operations:
             dry_run=request.dry_run,
         )
         response = admin_pb2.SwitchoverResponse(header=self._headers.now())
+        if request.dry_run and common["request_id"] not in self._coordinator.state.requests:
+            view, group = self._coordinator.leader_view(), GroupName(request.group)
+            (move,) = requests.switchover(view, group, SlotIndex(request.slot), request.to).asked
+            old = view.state.groups[group].slots[move.slot].last_member
+            response.transition.moves.add(slot=move.slot, old_owner=old, new_owner=move.to)
+            return response
         transition = await self._wait_for_confirmation(GroupName(request.group), index)
         if transition is not None:
             response.transition.CopyFrom(transition_to_proto(transition))

@@ -5,13 +5,17 @@ on other nodes. A retry with a known request id submits nothing and only waits f
 """
 
 import asyncio
+from functools import partial
+from typing import Final
 
 from coord.core.commands import Command, Transfer
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
 from coord.core.state import State
-from coord.errors import CoordError, OutcomeUnknown, rejected_at
+from coord.errors import Conflict, CoordError, OutcomeUnknown, rejected_at
 from coord.node.interface import Coordinator
+
+CATCH_UP_POLL_S: Final = 0.1
 
 
 async def run_switchover(
@@ -26,15 +30,33 @@ async def run_switchover(
     timeout_ms: int = 30_000,
     dry_run: bool = False,
 ) -> LogIndex:
-    """Asks the owner to release the slot. Returns the transition's log index (0 for a dry run)."""
+    """Asks the owner to release the slot, once the successor has caught up. That may take half of
+    the timeout. Returns the transition's log index (0 for a dry run, which does not wait)."""
     view = coordinator.leader_view()
-    command: Command | None = None
-    if request_id not in view.state.requests:
-        command = requests.switchover(
-            view, group, slot, to, reason=reason, actor=actor, request_id=request_id
-        )
+    plan = partial(requests.switchover, reason=reason, actor=actor, request_id=request_id)
     if dry_run:
+        if request_id not in view.state.requests:
+            plan(view, group, slot, to)
         return LogIndex(0)
+    command: Command | None = None
+    since_ms, term = view.leases.now_ms, None
+    while command is None and request_id not in view.state.requests:
+        current = requests.get_slot(requests.get_group(view, group), slot).term
+        if term not in (None, current):
+            raise Conflict(
+                f"the primary of '{group}' changed while the switchover waited for a standby to "
+                f"catch up; see: coordctl history {group}",
+                group=group,
+            )
+        term = current
+        try:
+            command = plan(view, group, slot, to, since_ms=since_ms)
+        except Conflict as error:
+            if "behind" not in error.facts or view.leases.now_ms - since_ms >= timeout_ms // 2:
+                raise
+            await asyncio.sleep(CATCH_UP_POLL_S)
+            view = coordinator.leader_view()
+    timeout_ms = max(1, timeout_ms - (view.leases.now_ms - since_ms))
     return await _submit_and_wait(coordinator, group, slot, command, request_id, timeout_ms)
 
 
