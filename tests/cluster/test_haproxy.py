@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
 
 import coord
 from coord.config.certs import create_authority, issue
@@ -149,6 +149,39 @@ async def test_nodes_that_have_just_lost_the_majority_do_not_close_connections(t
     async with fake_nodes(cluster, answer), haproxy(cluster) as proxy:
         await eventually(checked_often)
         assert not await proxy.logged("orders/db-1 is DOWN")
+
+
+async def test_overlapping_checks_each_reach_the_one_node_that_knows(tmp_path):
+    cluster, knowing = SecureCluster(tmp_path, GROUP), ""
+
+    def answer(node, path):
+        return 200 if path == "/readyz" or node == knowing else 503
+
+    async with fake_nodes(cluster, answer), haproxy(cluster) as proxy, ClientSession() as client:
+
+        async def check(path="/primary/orders/db-1"):
+            async with client.get(f"http://{LOOPBACK}:{proxy.checks}{path}") as response:
+                return response.status
+
+        await eventually(lambda: check("/readyz"), ignoring=(OSError,))
+        assert await check() == 503
+        for knowing in cluster.nodes:
+            statuses = await asyncio.gather(*(check() for _ in range(50)))
+            assert set(statuses) == {200}, f"{statuses.count(503)} checks missed {knowing}"
+
+
+@pytest.mark.parametrize("survivor", ["n1", "n3"])
+async def test_checks_pass_while_only_one_node_is_ready(tmp_path, survivor):
+    cluster = SecureCluster(tmp_path, GROUP)
+
+    def answer(node, path):
+        return 200 if node == survivor else 503
+
+    async with fake_nodes(cluster, answer), haproxy(cluster) as proxy, ClientSession() as client:
+        for node in cluster.nodes.keys() - {survivor}:
+            await eventually(partial(proxy.logged, f"coord/{node} is DOWN"))
+        async with client.get(f"http://{LOOPBACK}:{proxy.checks}/primary/orders/db-1") as response:
+            assert response.status == 200
 
 
 async def test_only_the_named_nodes_of_the_ca_are_trusted(tmp_path):
