@@ -1,13 +1,15 @@
 """What the agent knows about a member's group in failsafe mode while no node answers."""
 
 from collections.abc import Mapping
-from dataclasses import asdict
 from typing import Any
 
 from coord.client.failsafe.tracker import FailsafeView
 from coord.client.records import Primary
 from coord.client.session import LeaseTracker
 from coord.interfaces import Clock
+
+PRIMARY_KEYS = ("member", "address", "term", "slot")
+"""Agents of earlier releases refuse any other."""
 
 
 class FailsafeState:
@@ -59,7 +61,8 @@ class FailsafeState:
 
     def to_json(self) -> dict[str, Any]:
         """Agents of different releases exchange these keys."""
-        return {"primary": self.primary and asdict(self.primary), "promotable": self.promotable}
+        primary = self.primary and {key: getattr(self.primary, key) for key in PRIMARY_KEYS}
+        return {"primary": primary, "promotable": self.promotable}
 
     def restore(self, saved: Mapping[str, Any], view: FailsafeView) -> None:
         """`view` is that of the inherited session."""

@@ -94,6 +94,7 @@ class ManagedMember:
             on_tracker=self._share_tracker,
             on_session=self._writer.set_session,
             on_update=lambda: self._poller.refresh_progress(),
+            not_serving=self._not_serving,
         )
         self._program = ProgramRunner(
             settings,
@@ -125,6 +126,7 @@ class ManagedMember:
         self._resume()
         if self._database is not None:
             self._database.on_restart = self._restart
+            self._database.on_change = self._membership.report_serving
         self._poller.start()
         try:
             if await self._join(stop):
@@ -140,14 +142,16 @@ class ManagedMember:
         supervisor, member = self._supervisor, self._membership.member
         active, primary = supervisor.active_grant, self._membership.primary()
         leader = active is not None and member.term(active.slot) == active.term
+        problem = supervisor.problem or self._driver.problem
+        works = supervisor.serves(self._now()) and not (problem or self._not_serving())
         return MemberCondition(
             leader=leader,
-            serving=leader and supervisor.serves(self._now()),
+            serving=leader and works,
             standby=active is None,
             running=supervisor.phase == Phase.READY,
             connected=self._membership.connected(),
             has_primary=primary is not None,
-            problem=supervisor.problem or self._driver.problem,
+            problem=problem,
             replication=self._poller.replication(),
         )
 
@@ -158,6 +162,7 @@ class ManagedMember:
         condition = self.condition()
         unfit = condition.unfit if supervisor.role == "standby" else ""
         problem = self._membership.join_error or condition.problem
+        trouble = problem or self._program.waiting or self._not_serving()
         return {
             "group": identity.group,
             "member": identity.id,
@@ -171,7 +176,8 @@ class ManagedMember:
             "primary": self._membership.role_context(None).primary,
             "lease_left_ms": self._membership.member.lease_left_ms(),
             **self._failsafe.status_fields(),
-            "trouble": problem or self._program.waiting or unfit or supervisor.not_ready,
+            "serving": condition.serving,
+            "trouble": trouble or unfit or supervisor.not_ready,
             "restart_needed": self._pending.describe(),
             **condition.replication_fields(),
         }
@@ -259,6 +265,13 @@ class ManagedMember:
             self._timer = DeadlineTimer(
                 self._clock, wake_at, lambda: self._apply(self._supervisor.tick(self._now()))
             )
+        self._membership.report_serving()
+
+    def _not_serving(self) -> str:
+        """Why the program cannot work under its grant; empty if it can, or has no grant."""
+        active = self._supervisor.active_grant is not None
+        waiting = self._database.not_serving if self._database and active else ""
+        return waiting or self._supervisor.not_serving
 
     def _execute(self, action: Action) -> None:
         match action:

@@ -17,6 +17,7 @@ from coord.client import aio, drill, records
 from coord.client.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
+from coord.core.replication import shorten
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
 from coord.interfaces import Clock, MemberMs
 
@@ -49,10 +50,12 @@ class GroupMembership:
         on_tracker: Callable[[LeaseTracker], None],
         on_session: Callable[[SessionHandoff | None], None],
         on_update: Callable[[], None],
+        not_serving: Callable[[], str],
     ) -> None:
         """`until_ms` is the end of the inherited lease. `on_tracker` gets the lease state of each
         new SDK member, `on_session` each state of the session that can be handed over, and
-        `on_update` is called after the supervisor has learned of a renewal."""
+        `on_update` is called after the supervisor has learned of a renewal. `not_serving` returns
+        why the program cannot work under its grant."""
         self._settings = settings
         self._connection = connection
         self._processes = processes
@@ -63,6 +66,7 @@ class GroupMembership:
         self._on_tracker = on_tracker
         self._on_session = on_session
         self._on_update = on_update
+        self._not_serving = not_serving
         self._accepted = inherited.program.working if inherited else None
         self._declined: set[Grant] = set()
         """Granted while the program serves another slot."""
@@ -124,6 +128,22 @@ class GroupMembership:
         """No process works under the revoked grant any more, so its slot may move."""
         self._stopped.set()
 
+    def report_serving(self) -> None:
+        """Tells the coordinator at once if the program has begun or ceased to serve. From the
+        demotion until the slot has moved, the last report stands."""
+        if (grant := self._accepted) is None:
+            return
+        owner = self.member.primary(grant.slot)
+        if self._tracker.authority.terms.get(grant.slot) == grant.term:
+            reason = shorten(self._not_serving())
+        elif self._tracker.stopping or (owner is not None and owner.term == grant.term):
+            return
+        else:
+            reason = ""
+        if reason != self._tracker.not_serving:
+            self._tracker.not_serving = reason
+            self.member.send_heartbeat()
+
     def connected(self) -> bool:
         """Whether the coordinator renews the lease."""
         return self.member.lease_left_ms() > 0 and not self.member.in_failsafe()
@@ -146,7 +166,7 @@ class GroupMembership:
 
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
         session = inherited.session if inherited else None
-        tracker = HandoffTracker(self._on_session, session, until_ms)
+        tracker = self._tracker = HandoffTracker(self._on_session, session, until_ms)
         tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
         self._failsafe.tracker = tracker
         if inherited and inherited.session.failsafe and inherited.failsafe is not None:

@@ -52,8 +52,9 @@ class Member(MemberAliases):
     event loop and must not block. Exceptions are logged; SystemExit and KeyboardInterrupt also end
     the main thread's event loop.
 
-    - `on_promote`: start the work. If it raises, the member steps down, and waits 0.5 s before it
-      accepts the slot again. The wait doubles with each failure, up to 10 s.
+    - `on_promote`: start the work. Callers are sent to the member when this has returned, or,
+      unless `run_while_primary` waits for it, after 10 s. If it raises, the member steps down, and
+      waits 0.5 s before it accepts the slot again. The wait doubles with each failure, up to 10 s.
     - `on_demote`: the member is no longer primary; stop the work. The slot moves when this returns
       or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
     - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
@@ -172,6 +173,7 @@ class Member(MemberAliases):
             nofailover=nofailover,
             labels=labels or {},
             drillable=drillable,
+            reports_serving=True,
             host_clock=self._clock.host_clock if isinstance(self._clock, MemberClock) else "",
         )
 
@@ -282,10 +284,10 @@ class Member(MemberAliases):
     ) -> None:
         """Sets the status that heartbeats carry from now on.
 
-        `health` is "healthy", "degraded" or "failed", and `detail` says why. `progress` is how
-        recent the member's data is (a WAL position, for example) and is used to choose the next
-        primary. A standby whose `replication` shows that it is not replicating gets no client
-        traffic.
+        `health` is "healthy", "degraded" or "failed", and `detail` says why. A primary that
+        reports "failed" does not count as serving. `progress` is how recent the member's data is
+        (a WAL position, for example) and is used to choose the next primary. A standby whose
+        `replication` shows that it is not replicating gets no client traffic.
         """
         if health not in HEALTH:
             raise InvalidArgument(f"health must be one of {', '.join(HEALTH)}, not '{health}'")
@@ -297,7 +299,7 @@ class Member(MemberAliases):
             replication=encode_replication(replication),
         )
         if self._runner is not None:
-            self._runner.report = self._report
+            self._runner.set_report(self._report)
             if before != (self._report.health, self._report.replication.state):
                 self.send_heartbeat()
 
@@ -387,7 +389,7 @@ class Member(MemberAliases):
             end_stuck_callbacks=self._end_stuck_callbacks,
             failsafe=self._failsafe,
         )
-        self._runner.report = self._report
+        self._runner.set_report(self._report)
         try:
             await self._runner.open(self._open_timeout_ms)
             await self._registration.wait_saved()

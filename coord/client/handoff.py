@@ -101,7 +101,8 @@ class HandoffTracker(LeaseTracker):
         if handoff.terms:
             self._deadline = self._until_ms
             self._terms.update(handoff.terms)
-            self._unconfirmed.update(handoff.unconfirmed)
+            # All of them: an earlier release confirms a term before its program serves.
+            self._begin(self._terms)
             self.authority = Authority(self._until_ms, self._terms)
         if (saved := handoff.failsafe) is not None:
             self.endpoint = saved.endpoint
@@ -141,7 +142,7 @@ class HandoffTracker(LeaseTracker):
             era=self._era,
             index=self._index,
             terms=tuple(self.authority.terms.items()),
-            unconfirmed=tuple(self._unconfirmed.items()),
+            unconfirmed=tuple((self._starting | self._unconfirmed).items()),
             highest=tuple(self._highest.items()),
             given_up=tuple(self._given_up.items()),
             failsafe=self._failsafe_state(),

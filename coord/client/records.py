@@ -23,12 +23,18 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Primary:
-    """The owner of a slot."""
+    """The owner of a slot. Comparisons ignore `state` and `state_detail`."""
 
     member: str
     address: str
     term: int
     slot: int = 0
+    state: str = field(default="", compare=False, repr=False)
+    """"starting": it cannot do the work yet. "serving": send callers to it. "draining": it was
+    asked to hand the slot over. "failing": it can no longer do the work. Empty from
+    `Member.primary`, because members are not told."""
+    state_detail: str = field(default="", compare=False, repr=False)
+    """Why it is starting or failing, in its own words."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +92,9 @@ _ROLE_NAMES = {types_pb2.ROLE_PRIMARY: "primary", types_pb2.ROLE_STANDBY: "stand
 def primary_from_proto(slot: types_pb2.Slot) -> Primary | None:
     if not slot.owner:
         return None
-    return Primary(slot.owner, slot.owner_address, slot.term, slot.index)
+    # Nodes of earlier releases send no state.
+    state = slot.state or ("draining" if slot.moving_to else "serving")
+    return Primary(slot.owner, slot.owner_address, slot.term, slot.index, state, slot.state_detail)
 
 
 def member_from_proto(member: types_pb2.Member) -> MemberStatus:

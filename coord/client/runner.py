@@ -2,7 +2,8 @@
 
 The runner passes the coordinator's messages to the tracker and executes the resulting actions in
 order. It makes no decisions about ownership. It runs in one event loop. Opening sessions is left to
-`joining`, sending releases to `releases`, and the links between members to `failsafe.runner`.
+`joining`, sending releases to `releases`, whether the member serves to `serving`, and the links
+between members to `failsafe.runner`.
 """
 
 import asyncio
@@ -25,17 +26,19 @@ from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
 from coord.client.joining import Joiner
 from coord.client.ownership import Ownership
-from coord.client.records import Grant, Primary, primary_from_proto
+from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
 from coord.client.releases import ReleaseSender
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer
+from coord.client.serving import ServingReporter
 from coord.client.session import (
     Action,
     Demote,
     LeaseTracker,
     LogWarning,
     Promote,
+    Refuse,
     Reopen,
     SendClose,
     SendHeartbeat,
@@ -77,6 +80,8 @@ class SessionRunner:
         # The agent's guardian ends work that does not stop.
         under_agent = isinstance(tracker, HandoffTracker)
         self._end_stuck = end_stuck_callbacks and not under_agent
+        self._tracker.awaits_start = on_promote is not None
+        self.serving = ServingReporter(self._tracker, pool.clock, self._run_actions)
         self.callbacks = Callbacks(
             on_promote,
             on_demote,
@@ -85,7 +90,7 @@ class SessionRunner:
                 self.ownership, self._now, lambda: self.release_timeout_ms, enabled=self._end_stuck
             ),
             track=not under_agent,
-            on_ready=self.changes.notify,
+            on_ready=self._ready,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
         )
@@ -117,8 +122,7 @@ class SessionRunner:
             pool,
             self._run_actions,
         )
-        self.report = member_pb2.Beat()
-        """The health, detail and progress that each heartbeat carries."""
+        self._report = member_pb2.Beat()
         self.owners: dict[int, Primary] = {}
         self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator, and when promises extend the lease."""
@@ -140,6 +144,11 @@ class SessionRunner:
     @property
     def release_timeout_ms(self) -> int:
         return self._tracker.release_timeout_ms
+
+    def set_report(self, report: member_pb2.Beat) -> None:
+        """Sets the health, detail and progress that each heartbeat carries."""
+        self._report = report
+        self._tracker.failed = report.health == HEALTH["failed"]
 
     # Lifecycle.
 
@@ -190,6 +199,7 @@ class SessionRunner:
                 timer.cancel()
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
+        self.serving.close()
         self.callbacks.close()
         await self._failsafe.close()
         await self._streams.close()
@@ -212,6 +222,11 @@ class SessionRunner:
         """Steps down so that another member can try, and waits before accepting the slot again."""
         if self.closed or self.ownership.term(slot) is None:
             return
+        self._back_off(slot, reason, unhealthy=unhealthy)
+        self._run_actions(self._tracker.step_down(self._now(), slot))
+        self.expedite_heartbeat()
+
+    def _back_off(self, slot: int, reason: str, *, unhealthy: bool = True) -> None:
         wait_ms = self._backoff.failed(self._now(), slot, reason, unhealthy=unhealthy)
         self._log(
             logging.WARNING,
@@ -224,8 +239,6 @@ class SessionRunner:
         # One more ms, because the clock's readings are rounded down.
         loop = asyncio.get_running_loop()
         self._backoff_timer = loop.call_later((wait_ms + 1) / 1000, self._end_backoff)
-        self._run_actions(self._tracker.step_down(self._now(), slot))
-        self.expedite_heartbeat()
 
     def _end_backoff(self) -> None:
         self._run_actions(self._tracker.end_deferrals(self._now()))
@@ -286,10 +299,15 @@ class SessionRunner:
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     self.callbacks.promote(self._grant(slot, term))
+                    self.serving.promoted(slot, term)
                     self.changes.notify()
             case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
+                self.serving.demoted(slot)
                 self.callbacks.demote(self._grant(slot, term, why))
+            case Refuse(slot, why):
+                self._back_off(slot, why)
+                self.expedite_heartbeat()
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
                 self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
@@ -317,11 +335,12 @@ class SessionRunner:
 
     def _send_heartbeat(self, action: SendHeartbeat) -> None:
         message = member_pb2.Beat()
-        message.CopyFrom(self.report)
+        message.CopyFrom(self._report)
         self._backoff.adjust_health(self._now(), message, owned=self._owned())
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
+        message.not_serving = self.serving.why_not(message.detail)
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 
@@ -337,6 +356,10 @@ class SessionRunner:
         self._tick_timer, now = None, self._now()
         self._tracker.wall_offset_ms = self._pool.clock.wall_ms() - int(now)
         self._run_actions(self._tracker.tick(now))
+
+    def _ready(self, grant: Grant) -> None:
+        self.changes.notify()
+        self.serving.started(grant.slot, grant.term)
 
     def _stopped(self, grant: Grant) -> None:
         self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))
@@ -371,8 +394,11 @@ class SessionRunner:
                 if not self.closed:
                     self._failsafe.follow_roles()
                 self._run_actions(actions)
-                owners = (primary_from_proto(slot) for slot in roles.slots)
-                self.owners = {owner.slot: owner for owner in owners if owner}
+                self.owners = {
+                    slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
+                    for slot in roles.slots
+                    if slot.owner
+                }
             case "release_requested":
                 request = response.release_requested
                 slot, term = request.slot_term.slot, request.slot_term.term

@@ -18,6 +18,10 @@ The rules:
 5. A message is ignored if it is older than one already seen, belongs to another session, or has a
    term below the highest seen.
 6. A slot's next term is accepted only after the work under its previous term has stopped.
+7. A grant that rule 4 or 5 forbids is released, at the moment when another grant would have been
+   accepted. To the coordinator, that is a promotion followed at once by stepping down.
+
+Whether the member serves under a term is only reported. No rule depends on it.
 
 States of a slot:
 
@@ -56,8 +60,8 @@ STOP_TIMEOUT_MS = 10_000
 URGENT_MS = 50
 """Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
 UNCONFIRMED_MAX = 1_000
-"""Maximum promotions that no acknowledged heartbeat has confirmed yet. This renews the lease
-between batches of callbacks and keeps a heartbeat at 15 KB; nodes accept up to 256 KiB."""
+"""Maximum promotions since the last acknowledged heartbeat, and terms in one heartbeat. This renews
+the lease between batches of callbacks and keeps a heartbeat at 15 KB; nodes accept 256 KiB."""
 REPEATED_MAX = 1_000
 """Maximum releases resent with a heartbeat while no node replies. Resending all slots of the
 largest group would starve the other members in the same event loop."""
@@ -72,7 +76,7 @@ class SendHeartbeat:
     session: bytes
     sequence: int
     taken: tuple[tuple[int, int], ...]
-    """(slot, term) accepted since the last acknowledged heartbeat."""
+    """(slot, term) under which the member serves, until a heartbeat with it is acknowledged."""
     hedge: bool
     """Send it on a further path, because no node has replied in time."""
 
@@ -91,6 +95,14 @@ class Demote:
 
     slot: int
     term: int
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Refuse:
+    """A grant was released because of its low term. The slot's next grant may be no better."""
+
+    slot: int
     why: str
 
 
@@ -132,6 +144,7 @@ Action: TypeAlias = (
     SendHeartbeat
     | Promote
     | Demote
+    | Refuse
     | WarnAtRisk
     | SendReleased
     | SendClose
@@ -164,6 +177,7 @@ class Authority:
 class _SentHeartbeat:
     at_ms: MemberMs
     taken: tuple[tuple[int, int], ...]
+    promotions: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +232,7 @@ class StoppingWork:
 
 
 class LeaseTracker:
-    """Implements rules 1-6 for one member. Each event method returns the actions to execute."""
+    """Implements rules 1-7 for one member. Each event method returns the actions to execute."""
 
     def __init__(self, unconfirmed_max: float = inf) -> None:
         """Further promotions wait while `unconfirmed_max` of them are not yet acknowledged."""
@@ -234,6 +248,12 @@ class LeaseTracker:
         keep the slot: the group's setting, as last reported."""
         self.wall_offset_ms: int | None = None
         """How far the wall clock is ahead of the member's. It only aligns heartbeats."""
+        self.awaits_start = False
+        """Whether the member serves under a new term only from `started` on, or else at once."""
+        self.not_serving = ""
+        """Why the member's program cannot work now. Meanwhile no term is reported as taken."""
+        self.failed = False
+        """The member reports itself failed, which has the same effect."""
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
         self._sequence = 0
@@ -255,7 +275,11 @@ class LeaseTracker:
         self._highest: dict[int, int] = {}
         self._given_up: dict[int, int] = {}
         self._stopping = StoppingWork()
-        self._unconfirmed: dict[int, int] = {}
+        self._refused: dict[int, int] = {}  # Grants to release under rule 7.
+        self._starting: dict[int, int] = {}  # Held terms that await `started`.
+        self._unconfirmed: dict[int, int] = {}  # The other held terms, until they are reported.
+        self._confirm_soon = False
+        self._promotions = self._acked_promotions = 0
         self._releases: dict[int, tuple[int, bool]] = {}
         self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
         self._leaving = False
@@ -271,6 +295,28 @@ class LeaseTracker:
     def in_failsafe(self, now: MemberMs) -> bool:
         """Whether the member is primary only because of the other members' promises."""
         return self.is_primary(0, now) and now >= (self._deadline or MemberMs(0))
+
+    @property
+    def _can_serve(self) -> bool:
+        return not self.not_serving and not self.failed
+
+    @property
+    def only_starting(self) -> bool:
+        """Whether the member holds terms, and all of them await `started`."""
+        return 0 < len(self._starting) == len(self._terms)
+
+    def why_waiting(self) -> str:
+        """Why a member that holds no term has not accepted or released its grants, if known."""
+        slot = next(iter(self._offered or self._refused), None)
+        if self._terms or slot is None:
+            return ""
+        if slot in self.stopping:
+            return "its work under an earlier term has not stopped yet"
+        if not self.failsafe.may_take_up():
+            return "a former primary may still be working in failsafe mode"
+        if slot in self._refused:
+            return self._why_refused(slot, self._refused[slot])
+        return "it waits after a failed promotion" if slot in self._deferred else ""
 
     @property
     def stopping(self) -> Collection[int]:
@@ -335,6 +381,8 @@ class LeaseTracker:
             for slot, term in sent.taken:
                 if self._unconfirmed.get(slot) == term:
                     del self._unconfirmed[slot]
+            self._acked_promotions = sent.promotions
+            self._confirm_soon |= len(sent.taken) >= self._unconfirmed_max
             self._warned = self._warned and until - now <= self.lease_ms // 3
             if self._repeat_at is None:
                 self._repeat_at = now + self.lease_ms
@@ -354,21 +402,19 @@ class LeaseTracker:
             return actions + self._due(now)
         self._index = index
         self.failsafe.update(session, failsafe, is_owner=bool(owned))
-        self._offered = {}
+        self._offered, self._refused = {}, {}
         for slot, term in owned.items():
-            highest = self._highest.get(slot, 0)
-            if term < highest:
-                actions.append(
-                    LogWarning(
-                        f"ignored term {term} of slot {slot}: term {highest} was seen before. Was "
-                        f"coord restored without a new epoch, or is this another cluster?"
-                    )
-                )
+            highest = self._highest[slot] = max(term, self._highest.get(slot, 0))
+            if self._terms.get(slot) == term:
                 continue
-            self._highest[slot] = term
-            if term > self._given_up.get(slot, 0) and self.authority.terms.get(slot) != term:
+            if term > self._given_up.get(slot, 0) and term == highest:
                 self._offered[slot] = term
-        self._candidates = OrderedDict.fromkeys(self._offered)
+            elif slot in self._terms:
+                text = f"ignored term {term} of slot {slot}: term {highest} was seen before"
+                actions.append(LogWarning(text))
+            elif not self._is_releasing(slot, term):
+                self._refused[slot] = term
+        self._candidates = OrderedDict.fromkeys(self._offered | self._refused)
         lost = [
             slot
             for slot, term in self.authority.terms.items()
@@ -389,7 +435,8 @@ class LeaseTracker:
         """The coordinator asked for a slot back. Heartbeats continue while the work stops."""
         actions = self._expire(now)
         # A node that has just restarted may repeat outdated requests.
-        is_current = term >= self._highest.get(slot, 0)
+        refused = self._refused.get(slot) == term and slot not in self.stopping
+        is_current = refused or term >= self._highest.get(slot, 0)
         if session == self.session and not self._closing and is_current:
             self.release_timeout_ms = timeout_ms
             why = reason or "the coordinator asked for the slot"
@@ -406,6 +453,15 @@ class LeaseTracker:
             actions += self._give_up(now, [slot], "this member stepped down", stepping_down=True)
         elif slot in self._offered:
             actions += self._release(slot, self._offered[slot], stepping_down=True)
+        return actions + self._due(now)
+
+    def started(self, now: MemberMs, terms: Iterable[tuple[int, int]]) -> list[Action]:
+        """The work that these Promotes asked for has begun. Each is a (slot, term)."""
+        actions = self._expire(now)
+        for slot, term in terms:
+            if self._starting.get(slot) == term:
+                self._unconfirmed[slot] = self._starting.pop(slot)
+                self._confirm_soon = True
         return actions + self._due(now)
 
     def defer(self, slot: int) -> None:
@@ -508,6 +564,8 @@ class LeaseTracker:
         promised_ms = self.failsafe.promise_left_ms()
         self._promise_ends_at = now + promised_ms if promised_ms else None
         actions = self._promote(now)
+        if self._confirm_soon and self._unconfirmed and self._can_serve:
+            self._confirm_at_once(now)
         # If work does not stop in time, heartbeats cease and the session expires.
         stuck = self._stopping.is_overdue(now, self.release_timeout_ms)
         self._sending = self.session is not None and not self._closing and not stuck
@@ -554,27 +612,63 @@ class LeaseTracker:
             return []
         if not self.failsafe.may_take_up():
             return []
-        taken: dict[int, int] = {}
-        while self._candidates and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
+        actions: list[Action] = []
+        accepted: dict[int, int] = {}
+        room = self._unconfirmed_max - (self._promotions - self._acked_promotions)
+        while self._candidates and len(accepted) < room:
             slot, _ = self._candidates.popitem(last=False)
-            if slot in self._offered and slot not in self.stopping and slot not in self._deferred:
-                taken[slot] = self._offered.pop(slot)
-        if taken:
+            if slot in self.stopping or slot in self._deferred:
+                continue
+            if slot in self._offered:
+                accepted[slot] = self._offered.pop(slot)
+            elif slot in self._refused:
+                actions += self._refuse(slot, self._refused[slot])
+        if accepted:
             self.failsafe.term_started()
-            self._terms.update(taken)
+            self._terms.update(accepted)
             self.authority = Authority(self._deadline, self._terms)
-            self._unconfirmed.update(taken)
-            # Confirm at once. Slots that arrive one by one within URGENT_MS are batched.
-            self._heartbeat_at = min(self._heartbeat_at, max(now, self._confirmed_at + URGENT_MS))
-        return [Promote(slot, term) for slot, term in taken.items()]
+            self._promotions += len(accepted)
+            self._begin(accepted)
+            if len(accepted) >= room:  # The next batch waits for an acknowledgement.
+                self._confirm_at_once(now)
+        return actions + [Promote(slot, term) for slot, term in accepted.items()]
+
+    def _begin(self, terms: Mapping[int, int]) -> None:
+        (self._starting if self.awaits_start else self._unconfirmed).update(terms)
+        self._confirm_soon |= not self.awaits_start
+
+    def _confirm_at_once(self, now: MemberMs) -> None:
+        """Slots that begin to serve one by one within URGENT_MS share a heartbeat."""
+        self._heartbeat_at = min(self._heartbeat_at, max(now, self._confirmed_at + URGENT_MS))
+
+    def _refuse(self, slot: int, term: int) -> list[Action]:
+        """Rule 7. After a term that was merely given up, the next one is acceptable."""
+        actions = self._release(slot, term, stepping_down=True)
+        if term < self._highest[slot]:
+            actions.append(Refuse(slot, self._why_refused(slot, term)))
+        return actions
+
+    def _why_refused(self, slot: int, term: int) -> str:
+        return (
+            f"it refuses term {term} of slot {slot}, because it has seen term "
+            f"{self._highest[slot]}. Did the nodes lose their data, or is this another cluster? "
+            f"If lower terms are safe for the service, restart this member"
+        )
+
+    def _is_releasing(self, slot: int, term: int) -> bool:
+        sent = self._releases.get(slot)
+        return self._stopping.owned_term(slot) == term or (sent is not None and sent[0] == term)
 
     def _send_heartbeat(self, now: MemberMs, *, hedge: bool = False) -> list[Action]:
         assert self.session is not None
         self._sequence += 1
-        taken = tuple(self._unconfirmed.items())
+        count = int(min(len(self._unconfirmed), self._unconfirmed_max)) if self._can_serve else 0
+        taken = tuple(islice(self._unconfirmed.items(), count))
         if taken:
             self._confirmed_at = now
-        self._sent[self._sequence] = _SentHeartbeat(now, taken)
+        # Terms that are held back are reported as soon as the member can serve.
+        self._confirm_soon = bool(self._unconfirmed) and not taken
+        self._sent[self._sequence] = _SentHeartbeat(now, taken, self._promotions)
         if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]
         actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
@@ -608,6 +702,7 @@ class LeaseTracker:
         for slot in slots:
             term = self._terms.pop(slot)
             self._given_up[slot] = term
+            self._starting.pop(slot, None)
             self._unconfirmed.pop(slot, None)
             stopping = Stopping(term, released, stepping_down)
             self._stopping.add(slot, stopping, since_ms=now)
@@ -621,6 +716,8 @@ class LeaseTracker:
         self._given_up[slot] = max(term, self._given_up.get(slot, 0))
         if self._offered.get(slot, term + 1) <= term:
             del self._offered[slot]
+        if self._refused.get(slot) == term:
+            del self._refused[slot]
         self._releases[slot] = (term, stepping_down)
         return [SendReleased(self.session, slot, term, stepping_down)]
 
@@ -632,7 +729,8 @@ class LeaseTracker:
         self.authority = replace(self.authority, terms=self._terms)
         self.session = self._deadline = None
         self._closing = False
-        self._offered, self._sent, self._unconfirmed, self._releases = {}, {}, {}, {}
+        self._offered, self._refused, self._sent, self._releases = {}, {}, {}, {}
+        self._acked_promotions = self._promotions
         return actions
 
     def _after_work_stopped(self) -> list[Action]:

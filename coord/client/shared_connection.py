@@ -219,7 +219,9 @@ class _MultiplexedStream:
             for heartbeat in request.beats.beats:
                 self._by_session[heartbeat.session_id] = member_stream
                 self._heartbeats[heartbeat.session_id] = heartbeat
-                urgent = urgent or bool(heartbeat.taken)
+                changed = heartbeat.not_serving != member_stream.not_serving
+                member_stream.not_serving = heartbeat.not_serving
+                urgent = urgent or changed or bool(heartbeat.taken)
             if urgent or not self._connection.batch_window_s or len(self.member_streams) == 1:
                 self._flush_unless_backlogged()
             elif self._timer is None:
@@ -335,6 +337,8 @@ class _MemberStream:
         self.on_message, self.on_end = on_message, on_end
         self.request_id = ""
         """The id of the member's latest Open request."""
+        self.not_serving = ""
+        """As in the member's latest heartbeat."""
         self._shared = shared
         self._sent_s = 0.0
         shared.member_streams[self] = None

@@ -45,7 +45,8 @@ class WorkRunner:
         margins = self._runner.ownership.stop_margins
         margins.append(self._stop_margin_ms)
         try:
-            await self._run()
+            with self._runner.serving.work_follows(self._slot):
+                await self._run()
         finally:
             margins.remove(self._stop_margin_ms)
 

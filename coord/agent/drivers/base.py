@@ -102,6 +102,10 @@ class DatabaseDriver(Driver):
 
     on_restart: Callable[[str], None] | None = None
     """Set by the agent."""
+    not_serving: str = ""
+    """Why the server cannot commit under its term, although it is not at fault."""
+    on_change: Callable[[], None] | None = None
+    """Set by the agent. Call it when `not_serving` has changed."""
     lease_tracker: LeaseTracker | None = None
     """The member's lease state. Set by the agent."""
 

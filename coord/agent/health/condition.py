@@ -10,7 +10,7 @@ class MemberCondition:
     leader: bool = False
     """The member holds a term, and its lease has not expired."""
     serving: bool = False
-    """It is the leader, and its program has been promoted."""
+    """It is the leader, and its program is promoted and able to work."""
     standby: bool = False
     """No process works under a term."""
     running: bool = False

@@ -38,7 +38,7 @@ class Callbacks:
         *,
         overdue: OverdueCheck,
         track: bool,
-        on_ready: Callable[[], None],
+        on_ready: Callable[[Grant], None],
         on_failed: Callable[[Grant, str], None],
         on_stopped: Callable[[Grant], None],
     ) -> None:
@@ -192,7 +192,7 @@ class Callbacks:
             self._on_failed(activity.grant, f"{name} raised {call.failure}")
         elif not activity.ready:
             activity.ready = True
-            self._on_ready()
+            self._on_ready(activity.grant)
 
     def _continue_demotion(self, activity: Activity) -> None:
         if activity.running:

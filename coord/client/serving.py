@@ -1,0 +1,84 @@
+"""Decides when a member begins to serve under a term, and says in heartbeats if it does not."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from coord.client.session import Action, LeaseTracker
+from coord.interfaces import Clock
+
+PRESUMED_MS = 10_000
+"""An `on_promote` may do the work itself, and never return. One that runs this long is presumed to
+do so, unless `run_while_primary` is waiting for it."""
+
+
+class ServingReporter:
+    """Tells the tracker when `on_promote` has returned."""
+
+    def __init__(
+        self, tracker: LeaseTracker, clock: Clock, run: Callable[[list[Action]], None]
+    ) -> None:
+        self._tracker = tracker
+        self._clock = clock
+        self._run = run
+        self._started: dict[int, int] = {}
+        """Slot -> term, for the tracker in the next step of the event loop."""
+        self._timers: dict[int, asyncio.TimerHandle] = {}
+        """By slot, while its `on_promote` runs."""
+        self._work: Counter[int] = Counter()
+
+    @contextmanager
+    def work_follows(self, slot: int) -> Iterator[None]:
+        """Within this block, the slot's work starts when `on_promote` has returned."""
+        self._work[slot] += 1
+        try:
+            yield
+        finally:
+            self._work[slot] -= 1
+
+    def promoted(self, slot: int, term: int) -> None:
+        """Call after `on_promote` was called. It may have returned already."""
+        if self._tracker.awaits_start and self._started.get(slot) != term:
+            self._timers[slot] = asyncio.get_running_loop().call_later(
+                PRESUMED_MS / 1000, self._presume, slot, term
+            )
+
+    def started(self, slot: int, term: int) -> None:
+        """Slots that start in one step of the event loop share a heartbeat."""
+        self._cancel_timer(slot)
+        if not self._started:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._started[slot] = term
+
+    def demoted(self, slot: int) -> None:
+        self._cancel_timer(slot)
+
+    def close(self) -> None:
+        for slot in list(self._timers):
+            self._cancel_timer(slot)
+
+    def why_not(self, detail: str) -> str:
+        """For `Beat.not_serving`. `detail` is that of the member's health."""
+        tracker = self._tracker
+        if tracker.not_serving:
+            return tracker.not_serving
+        if tracker.failed and (tracker.authority.terms or tracker.stopping):
+            return detail or "it reports itself failed"
+        if self._timers and tracker.only_starting:
+            return "on_promote has not returned yet"
+        return tracker.why_waiting()
+
+    def _presume(self, slot: int, term: int) -> None:
+        if self._work[slot]:
+            self.promoted(slot, term)
+        else:
+            self.started(slot, term)
+
+    def _cancel_timer(self, slot: int) -> None:
+        if (timer := self._timers.pop(slot, None)) is not None:
+            timer.cancel()
+
+    def _flush(self) -> None:
+        started, self._started = self._started, {}
+        self._run(self._tracker.started(self._clock.member_ms(), started.items()))
