@@ -43,3 +43,25 @@ def test_a_dry_run_or_no_wait_returns_at_once(coordctl, node) -> None:
         node.requests.clear()
         assert "payments: gateway-1 -> gateway-2" in coordctl("drain", "--zone", "a", flag).stdout
         assert len(node.requests) == 1
+
+
+def payments(state: str) -> admin_pb2.GetGroupResponse:
+    slot = {"owner": "gateway-2", "state": state, "state_detail": "port 80 refuses"}
+    return admin_pb2.GetGroupResponse(group={"name": "payments", "slots": [slot]})
+
+
+def test_drain_waits_while_the_new_primary_starts(coordctl, node, monkeypatch) -> None:
+    monkeypatch.setattr("coord.cli.commands.drain.POLL_INTERVAL_S", 0.001)
+    node.responses["Drain"] = [leaving("payments"), *[leaving()] * 30]
+    node.responses["GetGroup"] = [*[payments("starting")] * 20, payments("serving")]
+    assert coordctl("drain", "--zone", "a").exit_code == 0
+    assert sum(isinstance(request, admin_pb2.GetGroupRequest) for request in node.requests) == 21
+
+
+def test_a_new_primary_that_does_not_serve_fails_the_drain(coordctl, node, monkeypatch) -> None:
+    monkeypatch.setattr("coord.cli.commands.drain.POLL_INTERVAL_S", 0.001)
+    node.responses["Drain"] = [leaving("payments"), *[leaving()] * 30]
+    node.responses["GetGroup"] = payments("failing")
+    result = coordctl("drain", "--zone", "a")
+    assert result.exit_code == 1
+    assert "payments: gateway-2 is failing: port 80 refuses" in result.stderr

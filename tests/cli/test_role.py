@@ -45,3 +45,23 @@ def test_libpq_lists_every_member_with_the_primary_first(coordctl, node) -> None
     node.responses["ListMembers"] = discovery_pb2.ListMembersResponse(members=members)
     expected = "host=fd00::2,10.0.0.1 port=5433,5432 target_session_attrs=read-write\n"
     assert coordctl("role", "orders", "--libpq").stdout == expected
+
+
+@pytest.mark.parametrize(
+    ("state", "printed", "code", "member_code"),
+    [
+        ("", "a", 0, 8),
+        ("serving", "a", 0, 8),
+        ("draining", "a", 0, 8),
+        ("starting", "none", 7, 8),
+        ("failing", "none", 7, 9),
+    ],
+)
+def test_role_follows_the_state_of_the_slot(coordctl, node, state, printed, code, member_code):
+    owner = types_pb2.Member(id="a", role=types_pb2.ROLE_PRIMARY, slot_state=state)
+    node.responses["ListMembers"] = discovery_pb2.ListMembersResponse(members=[owner])
+    result = coordctl("role", "payments")
+    assert (result.stdout, result.exit_code) == (f"{printed}\n", code)
+    assert (f"a is {state}" in result.stderr) == bool(code)
+    result = coordctl("role", "payments", "--member", "a")
+    assert (result.stdout, result.exit_code) == ("primary\n", member_code)

@@ -158,3 +158,27 @@ def test_ctrl_c_exits_cleanly(node) -> None:
         done.set()
     assert process.returncode == 0
     assert stderr.strip() == ""
+
+
+def test_a_primary_that_stops_serving_is_reported_once(coordctl, node) -> None:
+    def payments(state, detail=""):
+        slots = [
+            {"index": index, "term": 1, "owner": "a", "state": state, "state_detail": detail}
+            for index in range(5)
+        ]
+        return [group("a", 1, slots=slots)]
+
+    node.responses["Watch"] = [
+        [
+            message(7, complete=True, groups=payments("starting")),
+            message(8, groups=payments("serving")),
+            message(9, groups=payments("failing", "the disk is full")),
+            message(10, groups=payments("serving")),
+            NOT_FOUND,
+        ]
+    ]
+    assert strip_times(coordctl("watch").stdout) == [
+        "payments  5 slots on 1 member, 5 not served",
+        "payments  a is failing: the disk is full",
+        "payments  a serves again",
+    ]

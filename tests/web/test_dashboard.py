@@ -262,3 +262,35 @@ async def test_replication_is_shown_and_its_lag_stays_current(serving, page):
             await expect(page.locator("tbody")).to_contain_text(text)
         port.api.set_status(orders(8192))
         await expect(page.locator("tbody")).to_contain_text("lag 8,192")
+
+
+async def test_a_primary_that_does_not_serve_is_shown_with_the_cause(serving, page):
+    async with serving() as port:
+        set_up_payments(port)
+        payments = group("payments", member("gateway-1", 0, slot_state="failing"))
+        payments.slots[0].state, payments.slots[0].state_detail = "failing", "the disk is full"
+        payments.routers.add(id="edge-1", address="10.0.0.5:8080", protocol="http")
+        port.api.set_status(payments)
+        errors = await open_dashboard(page, port)
+        await expect(page.locator("h1")).to_have_text("payments has no primary")
+        await expect(page.locator("summary .who")).to_have_text("gateway-1 failing")
+        await expect(page.get_by_role("row", name="gateway-1")).to_contain_text("the disk is full")
+        await expect(page.locator("dl.facts")).to_contain_text("edge-1 http, 10.0.0.5:8080")
+        await expect(page.locator("#rows .mark.ok")).to_have_count(0)
+        assert not errors
+
+
+async def test_a_primary_is_marked_while_its_heartbeats_are_overdue(serving, page):
+    async with serving() as port:
+        set_up_payments(port)
+        await open_dashboard(page, port)
+        await expect(page.locator("details.group")).to_have_attribute("data-state", "ok")
+        primary = port.api.responses["GetStatus"].groups[0].members[0]
+        primary.silent_for.FromSeconds(35)
+        await expect(page.locator("summary .who")).to_have_text("gateway-1 overdue")
+        await expect(page.locator("summary")).to_contain_text("heartbeats of gateway-1 are overdue")
+        await expect(page.locator("#headline")).to_have_class("warn")
+        await expect(page.locator("#rows .mark.ok")).to_have_count(0)
+        primary.silent_for.FromSeconds(1)
+        await expect(page.locator("details.group")).to_have_attribute("data-state", "ok")
+        await expect(page.locator("main")).not_to_contain_text("overdue")

@@ -12,13 +12,16 @@ from coord.cli.output.render import GOOD, WARN, colorize, format_duration, plura
 from coord.cli.output.transitions import format_movement
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.core.serving import SlotState
 from coord.errors import after_change
+from coord.wire.conditions import describe_not_serving
 
 TIMEOUT_MS = 600_000
 """Groups move one at a time: a thousand of them take several minutes."""
 POLL_INTERVAL_S = 0.3
 MAX_STALLED_POLLS = 10
-"""Stop waiting after this many consecutive polls in which no group has a successor."""
+"""Stop waiting after this many consecutive polls in which no group has a successor, and no new
+primary is starting."""
 
 GroupAndMember = tuple[str, str]
 
@@ -36,8 +39,8 @@ def drain(
     """Move all primaries out of a zone or region and keep them out.
 
     Switches over one group at a time; each is without a primary only during its own switchover.
-    Waits until all have moved, and fails if one could not. For a single member, use
-    `coordctl member drain`.
+    Waits until the new primaries serve, and fails if one does not, or a primary could not move.
+    For a single member, use `coordctl member drain`.
 
     \b
     Examples:
@@ -87,7 +90,7 @@ def run_drain(
     *,
     wait: bool,
 ) -> None:
-    """Drain, print each move as it completes, and exit with 1 if a primary could not move."""
+    """Drain, print each move as it completes, and exit with 1 if one does not."""
     cluster = connect(settings)
     response = cluster.call(request, admin_pb2.DrainResponse)
     if change.dry_run or not wait or not response.leaving:
@@ -97,13 +100,16 @@ def run_drain(
         primaries = pluralize(len(response.leaving), "primary", "primaries")
         click.echo(f"{target} is drained. Moving {primaries}:")
     with after_change(f"{target} is drained", request_id=request.request_id):
-        remaining = _wait_for_moves(
+        remaining, unserved = _wait_for_moves(
             settings, cluster, request, {(d.group, d.member): d for d in response.leaving}
         )
     del response.leaving[:]
     response.leaving.extend(remaining)
     settings.show(response, lambda response: _format_finished(response, target))
-    if remaining:
+    for group, problem in unserved.items():
+        message = f" ! {group}: {problem}; see: coordctl explain {group}"
+        click.echo(colorize(wrap(message, indent="   ", err=True), WARN), err=True)
+    if remaining or unserved:
         click.get_current_context().exit(FAILED)
 
 
@@ -124,24 +130,43 @@ def _wait_for_moves(
     cluster: ClusterClient,
     request: admin_pb2.DrainRequest,
     remaining: dict[GroupAndMember, admin_pb2.Departure],
-) -> list[admin_pb2.Departure]:
-    """Poll until nothing moves any more or the timeout expires. Return what has not moved."""
+) -> tuple[list[admin_pb2.Departure], dict[str, str]]:
+    """Poll until nothing moves any more or the timeout expires. Return what has not moved, and the
+    problem of each group that has moved but is not served."""
     poll = admin_pb2.DrainRequest()
     poll.CopyFrom(request)
     poll.request_id, poll.dry_run = "", True
     stalled_polls = 0
+    moved: dict[GroupAndMember, str] = {}
     for _ in range(int((settings.timeout or TIMEOUT_MS) / 1000 / POLL_INTERVAL_S)):
         response = cluster.call(poll, admin_pb2.DrainResponse)
         current = {(item.group, item.member): item for item in response.leaving}
-        for group, member in remaining.keys() - current.keys():
+        progress = any(item.to for item in current.values())
+        for group, member in sorted((remaining.keys() | moved.keys()) - current.keys()):
+            problem, starting = _check_serving(cluster, group)
+            progress |= starting
+            if problem:
+                moved[group, member] = problem
+                continue
+            moved.pop((group, member), None)
             if not settings.as_json:
                 click.echo(f"  {group}: {_format_move(cluster, group, member)}")
-        stalled_polls = 0 if any(item.to for item in current.values()) else stalled_polls + 1
+        stalled_polls = 0 if progress else stalled_polls + 1
         remaining = current
-        if not remaining or stalled_polls > MAX_STALLED_POLLS:
+        if not (remaining or moved) or stalled_polls > MAX_STALLED_POLLS:
             break
         cluster.run(asyncio.sleep(POLL_INTERVAL_S))
-    return [*remaining.values()]
+    return [*remaining.values()], {group: problem for (group, _), problem in moved.items()}
+
+
+def _check_serving(cluster: ClusterClient, group: str) -> tuple[str, bool]:
+    """Return why the group is not served ("" if it is), and whether an owner is starting."""
+    request = admin_pb2.GetGroupRequest(name=group)
+    slots = cluster.call(request, admin_pb2.GetGroupResponse).group.slots
+    if not any(slot.owner for slot in slots):
+        return "it has no primary", False
+    starting = any(slot.state == SlotState.STARTING.value for slot in slots)
+    return next(iter(describe_not_serving(slots)), ""), starting
 
 
 def _format_move(cluster: ClusterClient, group: str, member: str) -> str:
