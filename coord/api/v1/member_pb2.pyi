@@ -9,18 +9,20 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SessionRequest(_message.Message):
-    __slots__ = ("open", "beats", "released", "close", "failsafe")
+    __slots__ = ("open", "beats", "released", "close", "failsafe", "handover")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     BEATS_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
+    HANDOVER_FIELD_NUMBER: _ClassVar[int]
     open: Open
     beats: Beats
     released: Released
     close: Close
     failsafe: _failsafe_pb2.FailsafeReport
-    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeReport, _Mapping]] = ...) -> None: ...
+    handover: Handover
+    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeReport, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ...) -> None: ...
 
 class SessionResponse(_message.Message):
     __slots__ = ("header", "opened", "open_failed", "acks", "roles", "release_requested", "closed", "redirect", "drill_requested", "waiting")
@@ -191,7 +193,7 @@ class Waiting(_message.Message):
     def __init__(self) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
@@ -200,6 +202,7 @@ class Roles(_message.Message):
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     RELEASE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
@@ -208,7 +211,8 @@ class Roles(_message.Message):
     failsafe: _failsafe_pb2.FailsafeRoles
     release_timeout: _duration_pb2.Duration
     paused: bool
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ...) -> None: ...
+    drain_timeout: _duration_pb2.Duration
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")
@@ -221,6 +225,16 @@ class ReleaseRequested(_message.Message):
     timeout: _duration_pb2.Duration
     reason: str
     def __init__(self, session_id: _Optional[bytes] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class Handover(_message.Message):
+    __slots__ = ("session_id", "term", "leaving")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
+    session_id: bytes
+    term: int
+    leaving: bool
+    def __init__(self, session_id: _Optional[bytes] = ..., term: _Optional[int] = ..., leaving: bool = ...) -> None: ...
 
 class Released(_message.Message):
     __slots__ = ("session_id", "slot_terms", "stepping_down")
@@ -267,16 +281,18 @@ class DrillRequested(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., kind: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("open", "beat", "released", "close")
+    __slots__ = ("open", "beat", "released", "close", "handover")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     BEAT_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
+    HANDOVER_FIELD_NUMBER: _ClassVar[int]
     open: Open
     beat: Beat
     released: Released
     close: Close
-    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ...) -> None: ...
+    handover: Handover
+    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
     __slots__ = ("header", "opened", "ack", "roles", "release_requested")

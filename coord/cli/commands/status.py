@@ -23,6 +23,7 @@ from coord.cli.output.render import (
     table,
     wrap,
 )
+from coord.cli.output.routers import format_routers
 from coord.cli.rpc.endpoints import connect
 from coord.client.transport.binding import identity_in
 from coord.wire.conditions import (
@@ -101,6 +102,7 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     yield ""
     yield from format_groups(response.groups, staleness)
     if staleness is None:
+        yield from format_routers(response.groups)
         yield from format_host_clocks(response.groups)
         yield from format_failsafe_table(response.groups)
         yield from format_replication(response.groups)

@@ -29,6 +29,9 @@ def report(txn: Transaction, command: ReportRouter) -> Outcome:
     routers = others if command.leave else sorted([*others, router], key=lambda one: one.id)
     txn.state.groups[group.name] = replace(group, routers=tuple(routers))
     txn.group_changed(group.name)
+    if bool(routers) != bool(group.routers):
+        # The owner's roles say whether the group has routers, so they must be sent again.
+        txn.put_slot(group.name, ROUTED_SLOT, group.slots[ROUTED_SLOT])
     request = group.slots[ROUTED_SLOT].release
     if request is not None and request.routers:
         # A router that registers now may have requests in flight, too.

@@ -531,13 +531,13 @@ def _describe_silence(view: View, owners: Iterable[Handle], detect_ms: int) -> s
 
 
 def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:
-    evidence = {
+    evidence = reason or {
         Cause.EXPIRED: silence,
         Cause.CLOSED: "the member left",
         Cause.RELEASED: "the owner released the slot",
         Cause.WITNESSED: "the witness on its host saw its processes end",
         Cause.ASSERTED: "an operator asserted that the owner is dead",
-    }.get(cause, reason or cause.name.lower())
+    }.get(cause, cause.name.lower())
     return f"{evidence}; {choice.waiting}" if choice.waiting else evidence
 
 

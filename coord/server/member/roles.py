@@ -11,6 +11,7 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName, Handle, SlotIndex
+from coord.core.planning.routers import DRAIN_TIMEOUT_MS
 from coord.core.state import Group, Session, Slot, State
 from coord.node.interface import Coordinator
 from coord.server.member import failsafe
@@ -45,6 +46,8 @@ class RoleEncoder:
                 add(slot=number, term=group_slots[number].term)
             message.slots.extend(slots.public_slots)
             message.release_timeout.CopyFrom(duration_to_proto(slots.group.spec.release_timeout_ms))
+            if slots.group.routers:
+                message.drain_timeout.CopyFrom(duration_to_proto(DRAIN_TIMEOUT_MS))
             if slots.group.failsafe is not None:
                 state = self._coordinator.state
                 message.failsafe.CopyFrom(failsafe.roles_to_proto(state, slots.group, session))

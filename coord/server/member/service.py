@@ -301,6 +301,9 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             await self._await_release(self._sessions.release(request.released), session, outbox)
         elif request.HasField("failsafe"):
             await self._report_failsafe(request.failsafe)
+        elif request.HasField("handover"):
+            with suppress(CoordError):  # The member repeats it, and stops anyway in the end.
+                await self._sessions.hand_over(request.handover)
         else:
             session = SessionId(request.close.session_id)
             await self._await_release(self._sessions.close(session), session, outbox)

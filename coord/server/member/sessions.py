@@ -1,13 +1,14 @@
-"""Turns members' requests into commands: open, release, close, reports and heirs."""
+"""Turns members' requests into commands: open, handover, release, close, reports and heirs."""
 
 import hashlib
 import hmac
 from collections.abc import Container
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from coord.api.v1 import failsafe_pb2, member_pb2
-from coord.core.commands import Ending, Open, Release, SetHeirs, Transfer
+from coord.core.commands import AskedRelease, AskRelease, Ending, Open, Release, SetHeirs, Transfer
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
     NO_SESSION,
@@ -18,7 +19,16 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session, State
+from coord.core.state import (
+    LINEAGE_LEVEL,
+    ROUTED_SLOT,
+    Cause,
+    Group,
+    Lineage,
+    Opening,
+    Session,
+    State,
+)
 from coord.errors import (
     AlreadyExists,
     Conflict,
@@ -136,6 +146,24 @@ class SessionCommands:
         ended = member is not None and member.last_session == opening.resume
         if opening.resume and not ended and required_identity():
             await self.find(opening.resume, timeout_ms)
+
+    async def hand_over(self, request: member_pb2.Handover) -> None:
+        """Starts a planned move at the owner's request, unless one is in progress. The causes are
+        those of a release or close without it, so the same rules choose the successor. Raises as
+        `release`."""
+        session = await self._require_session(SessionId(request.session_id))
+        slot = self._coordinator.state.groups[session.group].slots[ROUTED_SLOT]
+        if (slot.owner, slot.term) != (session.handle, request.term) or slot.release is not None:
+            return
+        command = AskRelease(
+            request_id=f"member/{self._rng.token(12).hex()}",
+            asked=(AskedRelease(group=session.group, slot=ROUTED_SLOT, term=slot.term),),
+            cause=Cause.CLOSED if request.leaving else Cause.RELEASED,
+            reason="the member left" if request.leaving else "the owner released the slot",
+            at_ms=self._now_ms(),
+        )
+        with suppress(Conflict):  # Another request came first, or the term has ended.
+            await self._coordinator.submit(command, timeout_ms=session.ttl_ms)
 
     async def release(self, request: member_pb2.Released) -> None:
         """Releases slots on which the member has stopped work. Raises SessionLost, Unavailable and

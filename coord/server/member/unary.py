@@ -61,7 +61,8 @@ class UnaryHandler:
     async def serve(
         self, request: member_pb2.HeartbeatRequest, timeout_ms: int
     ) -> member_pb2.HeartbeatResponse:
-        """Handles the request's parts in this order: open, release, then close or heartbeat."""
+        """Handles the request's parts in this order: open, handover, release, then close or
+        heartbeat."""
         response = member_pb2.HeartbeatResponse()
         session = SessionId(request.beat.session_id)
         if request.HasField("beat") and not request.HasField("close") and not request.beat.sequence:
@@ -78,6 +79,9 @@ class UnaryHandler:
                     started = await self._wait_until_open(accepted)
                     response.opened.CopyFrom(outbox.opened_to_proto(started, self._heartbeat_ms))
                     session = started.id
+                if request.HasField("handover"):
+                    await self._sessions.hand_over(request.handover)
+                    completed = "the handover was requested"
                 if request.HasField("released"):
                     await self._sessions.release(request.released)
                     completed = "the slots were released"
@@ -105,8 +109,8 @@ class UnaryHandler:
     async def _check_owner(self, request: member_pb2.HeartbeatRequest) -> None:
         """Checks that the caller owns every session in the request, before any part runs."""
         if required_identity():
-            named = {request.beat.session_id, request.released.session_id, request.close.session_id}
-            for session in named - {b""}:
+            parts = (request.beat, request.handover, request.released, request.close)
+            for session in {part.session_id for part in parts} - {b""}:
                 await self._sessions.find(SessionId(session))
 
     def _add_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:

@@ -72,9 +72,10 @@ ALLOWED = {
         ("Heartbeat", "Heirs", "Session.beats", "Session.released", "Session.close"), OWNER
     ),
     "Session.failsafe": OWNER,
+    "Session.handover": OWNER,
 }
 DENIED = "PERMISSION_DENIED"
-UNANSWERED = {"Session.released", "Session.close", "Session.failsafe"}
+UNANSWERED = {"Session.released", "Session.close", "Session.failsafe", "Session.handover"}
 """These have no response for a refusal; the state shows it."""
 
 

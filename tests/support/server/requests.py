@@ -101,6 +101,7 @@ _FIELDS = {
     "Session.open": {"open": _OPEN},
     "Session.beats": {"beats": {"beats": [_BEAT]}},
     "Session.released": {"released": {"session_id": PRIMARY, "slot_terms": [SLOT]}},
+    "Session.handover": {"handover": {"session_id": PRIMARY, "term": SLOT["term"]}},
     "Session.close": {"close": {"session_id": PRIMARY}},
     "Session.failsafe": {
         "failsafe": {
