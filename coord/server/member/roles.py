@@ -46,6 +46,7 @@ class RoleEncoder:
                 add(slot=number, term=group_slots[number].term)
             message.slots.extend(slots.public_slots)
             message.release_timeout.CopyFrom(duration_to_proto(slots.group.spec.release_timeout_ms))
+            message.paused = slots.group.pause is not None
             if slots.group.routers:
                 message.drain_timeout.CopyFrom(duration_to_proto(DRAIN_TIMEOUT_MS))
             if slots.group.failsafe is not None:
