@@ -19,6 +19,7 @@ from coord.cli.commands.member import member
 from coord.cli.commands.node import node
 from coord.cli.commands.pause import pause, resume
 from coord.cli.commands.role import role
+from coord.cli.commands.router import router
 from coord.cli.commands.status import status
 from coord.cli.commands.switchover import failover, switchover
 from coord.cli.commands.token import token
@@ -29,7 +30,7 @@ from coord.cli.output.pipes import adapt_streams
 
 SECTIONS = {
     "Inspect": (status, watch, history, explain, role, verify, audit),
-    "Operate": (switchover, failover, pause, resume, drain, undrain, lock),
+    "Operate": (switchover, failover, pause, resume, drain, undrain, lock, router),
     "Manage": (group, member, node, drill, agenda, fence, backup, config, certs, token, completion),
 }
 

@@ -11,14 +11,18 @@ class Proxy(Protocol):
         """Returns when the proxy accepts callers."""
 
     async def send_to(self, address: str) -> None:
-        """Sends held and new requests to host:port. If that is another address than before,
-        requests still in flight at the former one fail, and are not sent again."""
+        """Sends held and new requests to IP:port. Another address than before follows only
+        after `disconnect`."""
 
     async def hold(self) -> None:
         """Holds new requests from now on, up to a bounded number and time. Does not wait."""
 
     async def drain(self) -> None:
         """Like `hold`, but returns only when no request is in flight."""
+
+    async def disconnect(self) -> None:
+        """Like `hold`, and ends the requests in flight, which are not sent again. May return before
+        they have ended."""
 
     async def wait(self) -> str:
         """Returns when the proxy's process has ended, with the cause."""

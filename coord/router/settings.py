@@ -1,12 +1,18 @@
 """A router's settings, from `coordctl router` or the [router] section of agent.toml."""
 
+import re
+import socket
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from coord.net.addresses import parse_listen
+
 PROTOCOLS: Final = ("http", "tcp", "postgres")
 HOLD_TIMEOUT_MS: Final = 30_000
+HOLD_TIMEOUT_MAX_MS: Final = 3_600_000
 MAX_CONNECTIONS: Final = 4_000
+MAX_CONNECTIONS_MAX: Final = 500_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,9 +25,23 @@ class RouterSettings:
     id: str
     """The router's name in `coordctl status`, unique in the group."""
     state: Path
-    """An existing private directory that only this router uses: for the proxy's configuration and
+    """A private directory that only this router uses: for the proxy's configuration and
     sockets, and the last primary."""
     hold_timeout_ms: int = HOLD_TIMEOUT_MS
     """A request fails when it has been held this long."""
     max_connections: int = MAX_CONNECTIONS
     """The most connections of callers, and so the most requests that are held."""
+
+
+def parse_listen_address(text: str) -> tuple[str, int]:
+    """Raises ValueError with a message for the user."""
+    host, port = parse_listen(text)
+    if port is None:
+        raise ValueError(f'{text[:60]!r} has no port; write for example "127.0.0.1:8000"')
+    return host, port
+
+
+def default_id(port: int) -> str:
+    """The host's name and the port, so that a restarted router replaces its own registration."""
+    name = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname()).strip(".-")[:50]
+    return f"{name or 'router'}-{port}"

@@ -1,0 +1,157 @@
+"""`coordctl router`: give a group a stable address."""
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+from pathlib import Path
+
+import click
+
+from coord.cli.commands.completion import GROUP
+from coord.cli.options import CliSettings, Command, parse_timeout
+from coord.cli.rpc.endpoints import resolve_credentials, resolve_endpoints
+from coord.client.transport.directory import NodeDirectory
+from coord.core.ids import NAME
+from coord.logqueue import stderr
+from coord.router.settings import (
+    HOLD_TIMEOUT_MAX_MS,
+    HOLD_TIMEOUT_MS,
+    MAX_CONNECTIONS,
+    MAX_CONNECTIONS_MAX,
+    PROTOCOLS,
+    RouterSettings,
+    default_id,
+    parse_listen_address,
+)
+
+
+def parse_name(text: str) -> str:
+    if not NAME.fullmatch(text):
+        raise click.BadParameter(f"{text!r} is not a name: use letters, digits, '.', '_' and '-'.")
+    return text
+
+
+def parse_hold_timeout(text: str) -> int:
+    if not 0 < (ms := parse_timeout(text)) <= HOLD_TIMEOUT_MAX_MS:
+        raise click.BadParameter(f"{text!r} is not between 1ms and 1h.")
+    return ms
+
+
+@click.command(cls=Command)
+@click.argument("group", type=parse_name, shell_complete=GROUP)
+@click.option(
+    "--listen",
+    required=True,
+    type=parse_listen_address,
+    metavar="HOST:PORT",
+    help="Where callers connect. The host * means all interfaces.",
+)
+@click.option(
+    "--protocol",
+    type=click.Choice(PROTOCOLS),
+    default="http",
+    show_default=True,
+    help="What the callers speak.",
+)
+@click.option(
+    "--hold-timeout",
+    type=parse_hold_timeout,
+    default=f"{HOLD_TIMEOUT_MS // 1000}s",
+    show_default=True,
+    metavar="DURATION",
+    help="A request fails when it has waited this long for a primary.",
+)
+@click.option(
+    "--max-connections",
+    type=click.IntRange(2, MAX_CONNECTIONS_MAX),
+    default=MAX_CONNECTIONS,
+    show_default=True,
+    metavar="N",
+    help="The most connections of callers, which also limits the held requests.",
+)
+@click.option(
+    "--id",
+    "router_id",
+    type=parse_name,
+    metavar="NAME",
+    help="The router's name in `coordctl status`. Default: HOSTNAME-PORT.",
+)
+@click.option(
+    "--state",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIRECTORY",
+    help="Keeps the last primary and the proxy's files."
+    " Default: ~/.local/state/coord/router-GROUP-HOST-PORT.",
+)
+@click.option(
+    "--no-discover", is_flag=True, help="Use only the given endpoints, as behind a proxy."
+)
+@click.pass_obj
+def router(
+    settings: CliSettings,
+    group: str,
+    listen: tuple[str, int],
+    protocol: str,
+    hold_timeout: int,
+    max_connections: int,
+    router_id: str | None,
+    state: Path | None,
+    no_discover: bool,
+) -> None:
+    """Give a group a stable address that holds requests during a failover.
+
+    Runs HAProxy (http, tcp) or PgBouncer (postgres) until SIGINT or SIGTERM, and points it at the
+    member that serves. Before a planned move, requests in flight finish. While no member serves,
+    new ones wait. A request that may have reached a primary is never sent again. While no node
+    answers, callers go to the last primary. Linux only.
+
+    \b
+    Examples:
+      coordctl router payments --listen 127.0.0.1:8000
+      coordctl router queue --listen '*:5672' --protocol tcp
+    """
+    if sys.platform != "linux":
+        raise click.UsageError("coordctl router needs Linux to end the proxy with the router.")
+    from coord.router.nodes import Nodes
+    from coord.router.run import run_router
+
+    host, port = listen
+    router_settings = RouterSettings(
+        group=group,
+        host=host,
+        port=port,
+        protocol=protocol,
+        id=router_id or default_id(port),
+        state=(state or default_state(group, host, port)).absolute(),
+        hold_timeout_ms=hold_timeout,
+        max_connections=max_connections,
+    )
+    endpoints, config = resolve_endpoints(settings)
+    tls, token = resolve_credentials(settings, config)
+    # The file may be renewed while the router runs.
+    token_file = config.client.token_file if config and not settings.token else None
+    logging.basicConfig(
+        level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", handlers=[stderr]
+    )
+
+    async def run() -> None:
+        stop = asyncio.Event()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+        directory = NodeDirectory.of(endpoints, not no_discover, settings.cluster)
+        nodes = Nodes(
+            group, endpoints, tls=tls, token=token_file or token or None, directory=directory
+        )
+        await run_router(router_settings, nodes, stop)
+
+    try:
+        asyncio.run(run())
+    finally:
+        stderr.flush()
+
+
+def default_state(group: str, host: str, port: int) -> Path:
+    base = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    return Path(base, "coord", f"router-{group}-{host.replace('*', 'all')}-{port}")

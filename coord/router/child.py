@@ -1,0 +1,102 @@
+"""Finds and runs a proxy's program."""
+
+import asyncio
+import ctypes
+import os
+import shutil
+import signal
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Self
+
+from coord.errors import ConfigError
+
+SYSTEM_PATH: Final = ("/usr/local/sbin", "/usr/sbin")
+"""Where distributions put the proxies. An ordinary user's PATH lacks these."""
+PR_SET_PDEATHSIG: Final = 1
+LINES_KEPT: Final = 5
+
+
+def find_program(name: str) -> str:
+    """The path of a program whose Debian package has the same name. Raises ConfigError."""
+    path = os.pathsep.join((*os.get_exec_path(), *SYSTEM_PATH))
+    if found := shutil.which(name, path=path):
+        return os.path.abspath(found)
+    raise ConfigError(
+        f"the router needs {name}, which is not installed: install the Debian package {name}",
+        next=f"sudo apt install {name}",
+    )
+
+
+class Child:
+    """A process that the kernel kills when the router ends, so that no proxy runs unsteered."""
+
+    def __init__(self, process: asyncio.subprocess.Process, on_line: Callable[[str], None]) -> None:
+        self._process = process
+        self._lines: deque[str] = deque(maxlen=LINES_KEPT)
+        self._ended = asyncio.create_task(self._read_output(on_line))
+
+    @classmethod
+    async def start(
+        cls,
+        command: Sequence[str],
+        directory: Path,
+        *,
+        files: Sequence[int] = (),
+        on_line: Callable[[str], None] = lambda line: None,
+    ) -> Self:
+        """The process inherits the descriptors in `files`. `on_line` gets its output. A program
+        that changes its user is no longer killed with the router. Raises OSError."""
+        router, prctl = os.getpid(), ctypes.CDLL(None).prctl
+
+        def die_with_router() -> None:
+            prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+            if os.getppid() != router:
+                os._exit(1)
+
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            cwd=directory,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            pass_fds=files,
+            process_group=0,  # Ctrl-C reaches only the router, which stops the proxy in order.
+            preexec_fn=die_with_router,
+        )
+        return cls(process, on_line)
+
+    @property
+    def running(self) -> bool:
+        return self._process.returncode is None
+
+    def send_signal(self, number: int) -> None:
+        with suppress(ProcessLookupError):
+            self._process.send_signal(number)
+
+    async def wait(self) -> str:
+        """Returns when the process has ended, with its exit status and its last output."""
+        return await asyncio.shield(self._ended)
+
+    async def stop(self, number: int, timeout_s: float) -> None:
+        """Sends the signal, and kills the process if it has not ended in time."""
+        self.send_signal(number)
+        try:
+            await asyncio.wait({self._ended}, timeout=timeout_s)
+        finally:
+            self.send_signal(signal.SIGKILL)
+        await self.wait()
+
+    async def _read_output(self, on_line: Callable[[str], None]) -> str:
+        assert self._process.stdout is not None
+        while not self._process.stdout.at_eof():
+            with suppress(ValueError):  # An overlong line is dropped.
+                if line := (await self._process.stdout.readline()).decode(errors="replace").strip():
+                    self._lines.append(line)
+                    on_line(line)
+        code = await self._process.wait()
+        if code < 0:
+            return f"killed by signal {-code}"
+        return "; ".join((f"exit code {code}", *self._lines))

@@ -1,0 +1,171 @@
+"""Runs HAProxy and steers it through its admin socket. haproxy_config.py explains how it holds."""
+
+import asyncio
+import csv
+import os
+import signal
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from coord.errors import CoordError
+from coord.net.addresses import split_address
+from coord.router.child import Child, find_program
+from coord.router.haproxy_config import (
+    ADMIN_SOCKET,
+    BACKEND,
+    CONNECT_TIMEOUT_MS,
+    FULL_SOCKET,
+    OCCUPY_SOCKET,
+    SERVERS,
+    render_config,
+)
+from coord.router.settings import RouterSettings
+
+CONFIG_FILE: Final = "haproxy.cfg"
+POLL_S: Final = 0.003
+ADMIN_TIMEOUT_S: Final = 5.0
+START_TIMEOUT_S: Final = 20.0
+STOP_TIMEOUT_S: Final = 5.0
+ATTEMPTS_END_S: Final = CONNECT_TIMEOUT_MS / 1000 + 0.1
+"""This long after a server was disabled, no request is still connecting to it."""
+
+
+class HAProxy:
+    """See `proxy.Proxy`. Methods raise OSError or CoordError if HAProxy fails."""
+
+    def __init__(self, settings: RouterSettings, listeners: Sequence[socket.socket]) -> None:
+        """`listeners` outlive this process, so callers wait while it is replaced."""
+        self._settings = settings
+        self._listeners = [listener.fileno() for listener in listeners]
+        self._child: Child | None = None
+        self._files = ExitStack()
+        self._directory = ""
+        self._server, self._other = SERVERS
+        self._address = ""
+        """Of `_server`. Empty after `disconnect`."""
+        self._held_since_s: float | None = 0.0
+        """None while `_server` is enabled."""
+        self._closing: dict[str, asyncio.Task[None]] = {}
+
+    async def start(self) -> None:
+        state = self._settings.state
+        directory = os.open(state, os.O_RDONLY | os.O_DIRECTORY)
+        self._files.callback(os.close, directory)
+        # The directory's own path may exceed the length limit of a socket's address.
+        self._directory = f"/proc/self/fd/{directory}"
+        for name in (ADMIN_SOCKET, OCCUPY_SOCKET, FULL_SOCKET):
+            (state / name).unlink(missing_ok=True)
+        binds = [f"fd@{listener}" for listener in self._listeners]
+        (state / CONFIG_FILE).write_text(render_config(self._settings, binds))
+        full = self._files.enter_context(socket.socket(socket.AF_UNIX))
+        full.bind(f"{self._directory}/{FULL_SOCKET}")
+        full.listen()
+        command = (find_program("haproxy"), "-db", "-f", CONFIG_FILE)
+        self._child = await Child.start(command, state, files=self._listeners)
+        async with asyncio.timeout(START_TIMEOUT_S):
+            await self._occupy(self._child)
+
+    async def send_to(self, address: str) -> None:
+        if address != self._address:
+            await self.disconnect()
+            self._server, self._other = self._other, self._server
+            if closing := self._closing.pop(self._server, None):
+                await closing
+            ip, port = split_address(address)
+            await self._ask(f"set server {BACKEND}/{self._server} addr {ip} port {port}")
+            self._address = address
+        self._held_since_s = None
+        await self._order(f"enable server {BACKEND}/{self._server}")
+
+    async def hold(self) -> None:
+        if self._held_since_s is None:
+            await self._order(f"disable server {BACKEND}/{self._server}")
+            self._held_since_s = asyncio.get_running_loop().time()
+
+    async def drain(self) -> None:
+        await self.hold()
+        while await self._is_in_use():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+
+    async def disconnect(self) -> None:
+        await self.hold()
+        assert self._held_since_s is not None
+        if self._address and await self._is_in_use():
+            at_s = self._held_since_s + ATTEMPTS_END_S
+            self._closing[self._server] = asyncio.create_task(self._close(self._server, at_s))
+        self._address = ""
+
+    async def wait(self) -> str:
+        assert self._child is not None
+        return await self._child.wait()
+
+    async def stop(self) -> None:
+        for task in self._closing.values():
+            task.cancel()
+        if self._child is not None:
+            self._child.send_signal(signal.SIGUSR1)
+        # Without the server `full`, held requests get their 503, and HAProxy can exit.
+        self._files.close()
+        if self._child is not None:
+            await self._child.stop(signal.SIGUSR1, STOP_TIMEOUT_S)
+
+    async def _occupy(self, child: Child) -> None:
+        """Takes the one connection of the server `full`."""
+        writer = None
+        while child.running:
+            with suppress(FileNotFoundError, ConnectionError):
+                if writer is None:
+                    path = f"{self._directory}/{OCCUPY_SOCKET}"
+                    _, writer = await asyncio.open_unix_connection(path)
+                    self._files.callback(writer.transport.abort)
+                    writer.write(b"GET / HTTP/1.1\r\nHost: full\r\n\r\n")
+                if (await self._statistics())["full"]["scur"] == "1":
+                    return
+            await asyncio.sleep(POLL_S)
+        raise CoordError(f"HAProxy did not start: {await child.wait()}")
+
+    async def _is_in_use(self) -> bool:
+        """Whether a request may be at `_server`, which is disabled.
+
+        The server's own count misses a request that has left the queue but not begun to connect.
+        So this counts the backend's requests that are nowhere else.
+        """
+        rows = await self._statistics()
+        elsewhere = int(rows["BACKEND"]["qcur"]) + sum(
+            int(rows[name]["scur"]) for name in ("full", self._other)
+        )
+        return int(rows["BACKEND"]["scur"]) > elsewhere
+
+    async def _close(self, server: str, at_s: float) -> None:
+        """Ends a server's connections. Any earlier, this would also end the requests that are still
+        connecting, which the successor can serve."""
+        await asyncio.sleep(at_s - asyncio.get_running_loop().time())
+        try:
+            await self._order(f"shutdown sessions server {BACKEND}/{server}")
+        except (OSError, CoordError):
+            assert self._child is not None
+            self._child.send_signal(signal.SIGKILL)
+
+    async def _statistics(self) -> dict[str, dict[str, str]]:
+        """The rows of the backend and its servers, by name."""
+        answer = await self._ask(f"show stat {BACKEND} 6 -1")
+        rows = {row.get("svname", ""): row for row in csv.DictReader(answer.splitlines())}
+        if "BACKEND" not in rows:
+            raise ConnectionError(f"HAProxy sent no statistics: {answer[:200]!r}")
+        return rows
+
+    async def _order(self, command: str) -> None:
+        """For a command that answers only if it fails."""
+        if answer := await self._ask(command):
+            raise CoordError(f"HAProxy refused '{command}': {answer}")
+
+    async def _ask(self, command: str) -> str:
+        async with asyncio.timeout(ADMIN_TIMEOUT_S):
+            reader, writer = await asyncio.open_unix_connection(f"{self._directory}/{ADMIN_SOCKET}")
+            try:
+                writer.write(f"{command}\n".encode())
+                return (await reader.read()).decode(errors="replace").strip()
+            finally:
+                writer.close()

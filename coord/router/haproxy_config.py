@@ -1,0 +1,116 @@
+"""The configuration of a router's HAProxy.
+
+HAProxy has no command that holds requests: `maxconn 0` means no limit, and a backend without a
+usable server answers 503 at once. It does queue requests while all usable servers are full. So the
+backend has a server `full` that takes one connection, which the router itself occupies. While the
+real servers are disabled, every request waits in the queue, and enabling one releases them all.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from coord.router.settings import RouterSettings
+
+BACKEND: Final = "primary"
+SERVERS: Final = ("a", "b")
+"""Successive primaries alternate between these, so that the connections to the former one can be
+ended while its successor already serves."""
+ADMIN_SOCKET: Final = "admin.sock"
+OCCUPY_SOCKET: Final = "occupy.sock"
+"""A connection to this socket is sent to the server `full`."""
+FULL_SOCKET: Final = "full.sock"
+"""The address of the server `full`. The router listens there and never answers."""
+CONNECT_TIMEOUT_MS: Final = 500
+"""Also HAProxy's pause after a refused connection. So a request that was on its way to a dead
+primary is back in the queue after this long."""
+
+
+def held_max(settings: RouterSettings) -> int:
+    """Below the limit on connections, so that further callers are accepted and get their 503."""
+    return max(1, settings.max_connections * 9 // 10)
+
+
+def render_config(settings: RouterSettings, binds: Sequence[str], primary: str = "") -> str:
+    """`binds` are addresses in HAProxy's syntax. Socket paths are relative to the state directory.
+
+    With `primary`, an IP address and port, the result needs no router and always sends there.
+    """
+    http = settings.protocol == "http"
+    sections = {
+        "global": [
+            # With one thread, an admin command never runs while a request is being admitted.
+            "nbthread 1",
+            f"maxconn {settings.max_connections + 1}",
+            "no strict-limits",
+            f"stats socket unix@{ADMIN_SOCKET} mode 600 level admin",
+        ],
+        # There is no limit on a request's duration or on a quiet connection. TCP keepalives find
+        # peers that are gone.
+        "defaults": [
+            f"mode {settings.protocol}",
+            "option tcpka",
+            *(
+                f"{side}tcpka-{setting}"
+                for side in ("cli", "srv")
+                for setting in ("idle 15s", "intvl 5s", "cnt 3")
+            ),
+        ],
+        "frontend callers": [
+            *(f"bind {address}" for address in binds),
+            f"maxconn {settings.max_connections}",
+            f"default_backend {BACKEND}",
+        ],
+        f"backend {BACKEND}": [
+            # Unlike round robin, this pauses between attempts although there are several servers.
+            "balance first",
+            f"timeout queue {settings.hold_timeout_ms}ms",
+            f"timeout connect {CONNECT_TIMEOUT_MS}ms",
+            # Only a request that was certainly not sent is tried again, each time from the queue.
+            f"retries {settings.hold_timeout_ms // CONNECT_TIMEOUT_MS + 1}",
+            "retry-on conn-failure",
+            "option redispatch 1",
+        ],
+    }
+    frontend, backend = sections["frontend callers"], sections[f"backend {BACKEND}"]
+    if http:
+        unavailable = (
+            "status 503 content-type text/plain hdr Retry-After 1 hdr Cache-Control no-store "
+            'string "No primary is serving. The request was not executed.\\n"'
+        )
+        frontend += [
+            "timeout http-request 60s",
+            "timeout http-keep-alive 1h",
+            "option http-ignore-probes",
+            "option forwardfor",
+            f"http-request return {unavailable} if {{ queue({BACKEND}) ge {held_max(settings)} }}",
+        ]
+        backend += [
+            # An idle connection to a lost host accepts a request, which could then not be retried.
+            # A new connection proves that the host is there. Callers' connections stay open.
+            "option http-server-close",
+            "http-reuse never",
+            "option abortonclose",  # A held request whose caller has left is not executed.
+            f"http-error {unavailable}",
+        ]
+    if primary:
+        backend.append(f"server {SERVERS[0]} {primary}")
+    else:
+        # A caller that arrives while HAProxy starts must not become the one connection of `full`.
+        frontend[:0] = [
+            "tcp-request inspect-delay 1s",
+            f"tcp-request content accept if {{ srv_conn({BACKEND}/full) gt 0 }}",
+            "tcp-request content reject if WAIT_END",
+        ]
+        backend += [
+            "use-server full if { fe_name -m str occupy }",
+            *(f"server {name} 127.0.0.1:1 disabled" for name in SERVERS),
+            f"server full unix@{FULL_SOCKET} maxconn 1",
+        ]
+        sections["frontend occupy"] = [
+            f"bind unix@{OCCUPY_SOCKET} mode 600",
+            f"default_backend {BACKEND}",
+        ]
+    return "\n".join(
+        "".join((f"{title}\n", *(f"    {line}\n" for line in lines)))
+        for title, lines in sections.items()
+    )

@@ -1,0 +1,107 @@
+"""The router's calls to the nodes."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import aclosing, suppress
+from typing import Final, NoReturn
+
+from coord.api.v1 import discovery_pb2, types_pb2
+from coord.client.discovery import SILENCE_S, Client
+from coord.client.transport.channel import Tls, Token
+from coord.client.transport.directory import NodeDirectory
+from coord.errors import ConfigError, CoordError
+from coord.router.view import View
+
+CALL_TIMEOUT_MS: Final = 2_000
+"""Longer than an election."""
+RETRY_S: Final = 0.5
+
+
+class Nodes(Client):
+    """A client for one group."""
+
+    def __init__(
+        self,
+        group: str,
+        endpoints: tuple[str, ...],
+        *,
+        tls: Tls | None,
+        token: Token | None,
+        directory: NodeDirectory,
+    ) -> None:
+        super().__init__(
+            endpoints, timeout_ms=CALL_TIMEOUT_MS, tls=tls, token=token, discover=directory
+        )
+        self.directory = directory
+        self._group = group
+
+    async def read(self) -> View:
+        """The slot, as confirmed by a majority. Raises CoordError."""
+        request = discovery_pb2.GetPrimaryRequest(
+            group=self._group, consistency=discovery_pb2.CONSISTENCY_LINEARIZABLE
+        )
+        response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
+        return self._view(response.header.applied_index, response.slot)
+
+    async def report(
+        self, router: types_pb2.Router, *, drained_term: int = 0, leave: bool = False
+    ) -> discovery_pb2.ReportRouterResponse:
+        """Raises CoordError, also if the nodes are of a release without routers."""
+        request = discovery_pb2.ReportRouterRequest(
+            group=self._group, router=router, drained_term=drained_term, leave=leave
+        )
+        return await self._call("ReportRouter", request, discovery_pb2.ReportRouterResponse)
+
+    async def follow(self, on_view: Callable[[View], None]) -> NoReturn:
+        """Passes on what each node says, in no particular order. Raises ConfigError if the group is
+        active-active.
+
+        It watches all nodes at once. A lost host may take a node with the primary, and a single
+        watch would need seconds to notice that its node is silent.
+        """
+        watches: dict[str, asyncio.Task[None]] = {}
+        try:
+            while True:
+                with suppress(CoordError):  # `read` reports the same errors.
+                    await self._prepare()
+                endpoints = set(self._pool.endpoints)
+                for endpoint in watches.keys() - endpoints:
+                    watches.pop(endpoint).cancel()
+                for endpoint in endpoints - watches.keys():
+                    watches[endpoint] = asyncio.create_task(self._follow_node(endpoint, on_view))
+                failed, _ = await asyncio.wait(
+                    watches.values(), timeout=RETRY_S, return_when=asyncio.FIRST_COMPLETED
+                )
+                for watch in failed:
+                    watch.result()
+        finally:
+            for watch in watches.values():
+                watch.cancel()
+            await asyncio.gather(*watches.values(), return_exceptions=True)
+
+    async def _follow_node(self, endpoint: str, on_view: Callable[[View], None]) -> None:
+        request = discovery_pb2.WatchRequest(group=self._group, progress=True)
+        while True:
+            try:
+                async with aclosing(self._watch_node(endpoint, request, SILENCE_S)) as responses:
+                    async for response in responses:
+                        if response.groups or response.complete or response.deleted_groups:
+                            on_view(self._view(response.index, self._only_slot(response)))
+            except ConfigError:
+                raise
+            except (CoordError, TimeoutError):
+                await asyncio.sleep(RETRY_S)
+            else:
+                await asyncio.sleep(RETRY_S)
+
+    def _only_slot(self, response: discovery_pb2.WatchResponse) -> types_pb2.Slot:
+        slots = [slot for group in response.groups for slot in group.slots]
+        if len(slots) > 1:
+            raise ConfigError(
+                f"the group '{self._group}' is active-active, with {len(slots)} slots, and a router "
+                "sends all callers to one primary. Find a key's owner with the SDK's Client instead"
+            )
+        return slots[0] if slots else types_pb2.Slot()
+
+    def _view(self, index: int, slot: types_pb2.Slot) -> View:
+        return View.of(str(self.directory.cluster.identity), index, slot)
