@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from coord.errors import CoordError
-from coord.net.addresses import split_address
+from coord.net.addresses import join_address, split_address
 from coord.router.child import Child, find_program
 from coord.router.haproxy_config import (
     ADMIN_SOCKET,
@@ -45,7 +45,7 @@ class HAProxy:
         self._server, self._other = SERVERS
         self._address = ""
         """Of `_server`. Empty after `disconnect`."""
-        self._held_since_s: float | None = 0.0
+        self._held_since_s: float | None = None
         """None while `_server` is enabled."""
         self._closing: dict[str, asyncio.Task[None]] = {}
 
@@ -58,7 +58,12 @@ class HAProxy:
         for name in (ADMIN_SOCKET, OCCUPY_SOCKET, FULL_SOCKET):
             (state / name).unlink(missing_ok=True)
         binds = [f"fd@{listener}" for listener in self._listeners]
-        (state / CONFIG_FILE).write_text(render_config(self._settings, binds))
+        # Until `full` is occupied, callers retry at a port that refuses them.
+        refusing = self._files.enter_context(socket.socket())
+        refusing.bind(("127.0.0.1", 0))
+        address = join_address(*refusing.getsockname())
+        config = render_config(self._settings, binds, address, steered=True)
+        (state / CONFIG_FILE).write_text(config)
         full = self._files.enter_context(socket.socket(socket.AF_UNIX))
         full.bind(f"{self._directory}/{FULL_SOCKET}")
         full.listen()
@@ -66,6 +71,7 @@ class HAProxy:
         self._child = await Child.start(command, state, files=self._listeners)
         async with asyncio.timeout(START_TIMEOUT_S):
             await self._occupy(self._child)
+        await self.hold()
 
     async def send_to(self, address: str) -> None:
         if address != self._address:
@@ -77,11 +83,11 @@ class HAProxy:
             await self._ask(f"set server {BACKEND}/{self._server} addr {ip} port {port}")
             self._address = address
         self._held_since_s = None
-        await self._order(f"enable server {BACKEND}/{self._server}")
+        await self._switch(enable=self._server, disable="full")
 
     async def hold(self) -> None:
         if self._held_since_s is None:
-            await self._order(f"disable server {BACKEND}/{self._server}")
+            await self._switch(enable="full", disable=self._server)
             self._held_since_s = asyncio.get_running_loop().time()
 
     async def drain(self) -> None:
@@ -125,6 +131,11 @@ class HAProxy:
                     return
             await asyncio.sleep(POLL_S)
         raise CoordError(f"HAProxy did not start: {await child.wait()}")
+
+    async def _switch(self, *, enable: str, disable: str) -> None:
+        """With no server enabled, HAProxy answers 503. With two, it does not pause after a refused
+        connection, and soon runs out of retries."""
+        await self._order(f"enable server {BACKEND}/{enable}; disable server {BACKEND}/{disable}")
 
     async def _is_in_use(self) -> bool:
         """Whether a request may be at `_server`, which is disabled.

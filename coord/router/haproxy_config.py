@@ -2,8 +2,8 @@
 
 HAProxy has no command that holds requests: `maxconn 0` means no limit, and a backend without a
 usable server answers 503 at once. It does queue requests while all usable servers are full. So the
-backend has a server `full` that takes one connection, which the router itself occupies. While the
-real servers are disabled, every request waits in the queue, and enabling one releases them all.
+backend has a server `full` that takes one connection, which the router itself occupies. While only
+that server is enabled, every request waits in the queue, and enabling a real one releases them.
 """
 
 from collections.abc import Sequence
@@ -30,10 +30,12 @@ def held_max(settings: RouterSettings) -> int:
     return max(1, settings.max_connections * 9 // 10)
 
 
-def render_config(settings: RouterSettings, binds: Sequence[str], primary: str = "") -> str:
+def render_config(
+    settings: RouterSettings, binds: Sequence[str], address: str, *, steered: bool = False
+) -> str:
     """`binds` are addresses in HAProxy's syntax. Socket paths are relative to the state directory.
 
-    With `primary`, an IP address and port, the result needs no router and always sends there.
+    HAProxy starts out sending to `address`. Only with `steered` can a router change that.
     """
     http = settings.protocol == "http"
     sections = {
@@ -61,7 +63,6 @@ def render_config(settings: RouterSettings, binds: Sequence[str], primary: str =
             f"default_backend {BACKEND}",
         ],
         f"backend {BACKEND}": [
-            # Unlike round robin, this pauses between attempts although there are several servers.
             "balance first",
             f"timeout queue {settings.hold_timeout_ms}ms",
             f"timeout connect {CONNECT_TIMEOUT_MS}ms",
@@ -92,19 +93,13 @@ def render_config(settings: RouterSettings, binds: Sequence[str], primary: str =
             "option abortonclose",  # A held request whose caller has left is not executed.
             f"http-error {unavailable}",
         ]
-    if primary:
-        backend.append(f"server {SERVERS[0]} {primary}")
-    else:
-        # A caller that arrives while HAProxy starts must not become the one connection of `full`.
-        frontend[:0] = [
-            "tcp-request inspect-delay 1s",
-            f"tcp-request content accept if {{ srv_conn({BACKEND}/full) gt 0 }}",
-            "tcp-request content reject if WAIT_END",
-        ]
+    backend.append(f"server {SERVERS[0]} {address}")
+    if steered:
         backend += [
+            f"server {SERVERS[1]} {address} disabled",
+            f"server full unix@{FULL_SOCKET} maxconn 1 disabled",
+            "force-persist if { fe_name -m str occupy }",
             "use-server full if { fe_name -m str occupy }",
-            *(f"server {name} 127.0.0.1:1 disabled" for name in SERVERS),
-            f"server full unix@{FULL_SOCKET} maxconn 1",
         ]
         sections["frontend occupy"] = [
             f"bind unix@{OCCUPY_SOCKET} mode 600",

@@ -90,16 +90,15 @@ class Nodes(Client):
             except ConfigError:
                 raise
             except (CoordError, TimeoutError):
-                await asyncio.sleep(RETRY_S)
-            else:
-                await asyncio.sleep(RETRY_S)
+                pass
+            await asyncio.sleep(RETRY_S)
 
     def _only_slot(self, response: discovery_pb2.WatchResponse) -> types_pb2.Slot:
         slots = [slot for group in response.groups for slot in group.slots]
         if len(slots) > 1:
             raise ConfigError(
-                f"the group '{self._group}' is active-active, with {len(slots)} slots, and a router "
-                "sends all callers to one primary. Find a key's owner with the SDK's Client instead"
+                f"the group '{self._group}' is active-active, with {len(slots)} slots, but a "
+                "router sends all callers to one primary. Find each key's owner with coord.Client"
             )
         return slots[0] if slots else types_pb2.Slot()
 

@@ -20,6 +20,8 @@ from coord.router.view import View
 log = logging.getLogger("coord.router")
 
 RETRY_S: Final = 1.0
+REPORT_RETRY_S: Final = 0.1
+"""For a report that a planned move waits for."""
 DRAIN_TIMEOUT_S: Final = 5.0
 """Applies until the nodes have named theirs."""
 DRAIN_SHARE: Final = 0.9
@@ -57,6 +59,7 @@ class Router:
         self._cut_off = False
         """The nodes did not answer when they were last asked, and have sent nothing since."""
         self._drained: View | None = None
+        self._registered: bool | None = None
         self._drain_timeout_s = DRAIN_TIMEOUT_S
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
@@ -88,7 +91,10 @@ class Router:
                     address = address if sent_to else ""
                     continue
                 if address:
-                    self._drained, sent_to = None, view.grant
+                    if self._drained is not None:
+                        self._drained = None
+                        self._report_now.set()
+                    sent_to = view.grant
                     await proxy.send_to(address)
                     self._log("route", f"sending to {view.owner} at {address}, term {view.term}")
                 else:
@@ -172,6 +178,8 @@ class Router:
         changed = (view.cluster, view.grant, view.state) != (old.cluster, old.grant, old.state)
         if changed:
             self._save_now.set()
+        elif self._drained is not None and view.index > old.index and not confirmed:
+            self._report_now.set()  # The move may have been abandoned and begun again.
         if changed or self._remembered or (confirmed and self._cut_off):
             self._remembered = self._cut_off = False
             self._steer_now.set()
@@ -204,22 +212,25 @@ class Router:
         """Keeps the router registered. It routes without that, but no planned move waits for it."""
         while True:
             self._report_now.clear()
-            drained, pause_s = self._drained, RETRY_S
-            try:
-                response = await self._nodes.report(
-                    self._identity, drained_term=drained.term if drained else 0
-                )
-            except CoordError as error:
-                text = f"not registered, so a switchover may fail requests: {error.message}"
-                if not self._logged.get("report"):
-                    self._log("report", text, logging.WARNING)
-            else:
-                self._log("report", "registered again" if self._logged.get("report") else "")
-                self._log("report", "")
-                pause_s = response.lease.ToMilliseconds() / 3000 or RETRY_S
-                timeout_s = response.drain_timeout.ToMilliseconds() / 1000
-                self._drain_timeout_s = timeout_s or DRAIN_TIMEOUT_S
-            await first_of(self._report_now.wait(), timeout_s=pause_s)
+            await first_of(self._report_and_pause(), self._report_now.wait())
+
+    async def _report_and_pause(self) -> None:
+        drained = self._drained
+        try:
+            response = await self._nodes.report(
+                self._identity, drained_term=drained.term if drained else 0
+            )
+        except CoordError as error:
+            if self._registered is not False:
+                log.warning("not registered, so a switchover may fail requests: %s", error.message)
+            self._registered = False
+            await asyncio.sleep(REPORT_RETRY_S if drained else RETRY_S)
+            return
+        if not self._registered:
+            log.info("registered as %s", self._identity.id)
+        self._registered = True
+        self._drain_timeout_s = response.drain_timeout.ToMilliseconds() / 1000 or DRAIN_TIMEOUT_S
+        await asyncio.sleep(response.lease.ToMilliseconds() / 3000 or RETRY_S)
 
     async def _save(self) -> NoReturn:
         settings = self._settings

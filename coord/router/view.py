@@ -32,15 +32,16 @@ class View:
     def of(cls, cluster: str, index: int, slot: types_pb2.Slot) -> Self:
         if not slot.owner:
             return cls(cluster=cluster, index=index, term=slot.term)
-        # Nodes of release 0.1.0 send no state.
-        assumed = SlotState.DRAINING if slot.moving_to else SlotState.SERVING
+        # A planned move also waits for the drain of an owner that is starting or failing. Nodes of
+        # release 0.1.0 send no state.
+        state = SlotState.DRAINING.value if slot.moving_to else slot.state
         return cls(
             cluster=cluster,
             index=index,
             term=slot.term,
             owner=slot.owner,
             address=slot.owner_address,
-            state=slot.state or assumed.value,
+            state=state or SlotState.SERVING.value,
         )
 
     @property
