@@ -53,7 +53,7 @@ class Open:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Taken:
-    """A new owner confirmed that it has taken over this term. The leader measures the delay."""
+    """A new owner has begun to serve under this term. The leader measures the delay."""
 
     handle: Handle
     slot: SlotIndex
@@ -70,6 +70,17 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Serving:
+    """New values for the fields of these names in a `Session`."""
+
+    handle: Handle
+    not_serving: str = ""
+    reports_serving: bool = False
+    """False changes nothing."""
+    at_ms: WallMs = WallMs(0)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Renew:
     """A batch of heartbeats from all nodes. `sequences[i]` belongs to `handles[i]`."""
 
@@ -78,6 +89,8 @@ class Renew:
     taken: tuple[Taken, ...] = ()
     progress: tuple[Progress, ...] = ()
     """From feature level 3."""
+    serving: tuple[Serving, ...] = ()
+    """From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -80,6 +80,13 @@ class SlotsChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class ServingChanged:
+    """Whether an owner in this group serves has changed, or why it does not. Roles have not."""
+
+    group: GroupName
+
+
+@dataclass(frozen=True, slots=True)
 class GroupChanged:
     """A group's settings, pause, drains or members changed, or the group was deleted."""
 
@@ -102,7 +109,7 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class TakenOver:
-    """The new owner confirmed the takeover, so the transition's total delay is known."""
+    """The new owner serves, so the transition's total delay is known."""
 
     transition: Transition
 
@@ -123,6 +130,7 @@ Event: TypeAlias = (
     | Refused
     | ReleaseAsked
     | SlotsChanged
+    | ServingChanged
     | GroupChanged
     | FailsafeChanged
     | Moved

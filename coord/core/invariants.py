@@ -23,12 +23,16 @@ def check(state: State) -> list[str]:
                 violations.append(f"term {slot.term} is used by both {seen[slot.term]} and {where}")
             seen[slot.term] = where
             if slot.owner == NO_SESSION:
+                if slot.starting or slot.not_serving:
+                    violations.append(f"{where} is vacant, but starting or failing")
                 continue
             owner = state.sessions.get(slot.owner)
             if owner is None:
                 violations.append(f"{where} is owned by a session that has ended")
             elif owner.group != group.name:
                 violations.append(f"{where} is owned by a session of group {owner.group}")
+            elif slot.not_serving != bool(owner.not_serving):
+                violations.append(f"{where} and its owner disagree on whether it serves")
     for handle, session in state.sessions.items():
         member = state.members.get(session.group, {}).get(session.member)
         if member is None or member.session != handle:

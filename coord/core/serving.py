@@ -1,10 +1,9 @@
 """Whether the owner of a slot does its work. This never affects who may hold the lease."""
 
-from dataclasses import replace
 from enum import Enum
 
 from coord.core.ids import NO_SESSION
-from coord.core.state import Slot
+from coord.core.state import Session, Slot
 
 
 class SlotState(Enum):
@@ -18,11 +17,21 @@ class SlotState(Enum):
 
 
 def slot_state(slot: Slot) -> SlotState:
+    """Callers may still go to a draining owner, so only one that serves can be draining."""
     if slot.owner == NO_SESSION:
         return SlotState.VACANT
+    if slot.starting:
+        return SlotState.STARTING
+    if slot.not_serving:
+        return SlotState.FAILING
     return SlotState.DRAINING if slot.release else SlotState.SERVING
 
 
 def owner_serves(slot: Slot) -> bool:
     """Whether the owner does the work, even if it is about to hand the slot over."""
-    return slot_state(replace(slot, release=None)) is SlotState.SERVING
+    return slot_state(slot) in (SlotState.SERVING, SlotState.DRAINING)
+
+
+def state_detail(slot: Slot, owner: Session | None) -> str:
+    """Why the slot's owner is starting or failing, if it has said so."""
+    return owner.not_serving if owner is not None and slot.not_serving else ""

@@ -40,17 +40,17 @@ class DelayStats:
 
 
 def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayStats:
-    """Ignores planned handovers, and failovers that the new owner has not confirmed."""
-    delays_ms = sorted(
-        transition.delay_ms
-        for transition in history
-        if is_failover(transition) and transition.acknowledged_ms
-    )
+    """Ignores planned handovers, and failovers whose outcome is not known yet. One whose successor
+    never served has missed the objective, however short it was."""
+    ended = [
+        one for one in history if is_failover(one) and (one.acknowledged_ms or one.unserved_ms)
+    ]
+    delays_ms = sorted(transition.delay_ms for transition in ended)
     if not delays_ms:
         return DelayStats()
     return DelayStats(
         failovers=len(delays_ms),
-        within_objective=sum(delay_ms <= objective_ms for delay_ms in delays_ms),
+        within_objective=sum(one.delay_ms <= objective_ms and not one.unserved_ms for one in ended),
         median_ms=int(percentile(delays_ms, 50)),
         p90_ms=int(percentile(delays_ms, 90)),
         p99_ms=int(percentile(delays_ms, 99)),

@@ -165,6 +165,12 @@ class GroupSpec:
         "after a power loss of all members, the group waits this long. 0 or off turns the mode "
         "off.",
     )
+    serve_timeout_ms: int = _setting(
+        0,
+        "An owner that has been starting or failing for this long is asked to release its slot, if "
+        "a healthy member that has all its data can take over. 0 selects ten times the slowest "
+        "start that the group has had, and at least 5m; before its first start there is no limit.",
+    )
 
 
 class SettingKind(Enum):

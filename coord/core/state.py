@@ -117,6 +117,10 @@ class Slot:
     """The last owner's `release`, kept until the next grant. From feature level 3."""
     forced: bool = field(default=False, repr=False)
     """An operator's failover granted this term. From feature level 3."""
+    starting: LogIndex = field(default=LogIndex(0), repr=False)
+    """Until the owner begins to serve: the log index of the grant. From feature level 8."""
+    not_serving: bool = field(default=False, repr=False)
+    """The owner has a `Session.not_serving`. From feature level 8."""
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -159,6 +163,12 @@ class Session:
     """Not empty: renewals are refused for this reason, and the session ends when its lease does."""
     host_clock: str = field(default="", repr=False)
     """How the member notices a pause of its virtual machine; for display. From feature level 6."""
+    reports_serving: bool = field(default=False, repr=False)
+    """Its slots are starting until it says that it serves. From feature level 8, like the following
+    fields."""
+    not_serving: str = field(default="", repr=False)
+    """Why it cannot do its work now. Recorded only while it owns a slot."""
+    not_serving_since_ms: WallMs = field(default=WallMs(0), repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,6 +193,7 @@ class Opening:
     resume: SessionId = SessionId(b"")
     """The ID of the member's previous session, which proves that this is the same member."""
     host_clock: str = field(default="", repr=False)
+    reports_serving: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -203,6 +214,11 @@ class Member:
     ended_cause: Cause = Cause.NONE
     removing: bool = False
     """An operator removed the member. The record is deleted when its session has ended."""
+    passed_over_at_ms: WallMs = field(default=WallMs(0), repr=False)
+    """When it last gave up a slot that was still starting, unless it has begun to serve since. From
+    feature level 8."""
+    passed_over_ms: int = field(default=0, repr=False)
+    """For how long from then on other members are preferred to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -250,15 +266,19 @@ class Transition:
     decide_ms: int = 0
     """Waiting for a candidate, a hold time, or the old owner's release."""
     acknowledged_ms: int = 0
-    """From the decision until the new owner confirmed that it had taken over; 0: not yet."""
+    """From the decision until the new owner began to serve; 0: it has not."""
     evidence: str = ""
     actor: str = ""
     verdicts: tuple[Verdict, ...] = ()
+    starting: int = field(default=0, repr=False)
+    """How many of the slots that it granted are still starting. From feature level 8."""
+    unserved_ms: int = field(default=0, repr=False)
+    """Not 0: a new owner lost its slot after this long, without having served. From level 8."""
 
     @property
     def delay_ms(self) -> int:
         """The whole failover delay, as far as it is known."""
-        return self.detect_ms + self.decide_ms + self.acknowledged_ms
+        return self.detect_ms + self.decide_ms + max(self.acknowledged_ms, self.unserved_ms)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -363,6 +383,8 @@ class Group:
     From feature level 4. Read it with `fsm.admin.spec_from_file`."""
     failsafe: Failsafe | None = field(default=None, repr=False)
     """Present while the rules of failsafe mode apply, which outlasts `spec.failsafe_ms`."""
+    slowest_start_ms: int = field(default=0, repr=False)
+    """The longest that one of its slots was starting before it served. From feature level 8."""
     routers: tuple[Router, ...] = field(default=(), repr=False)
     """Sorted by ID. From feature level 8."""
 
@@ -426,6 +448,13 @@ REQUESTS_KEPT = 10_000
 DEPARTED_KEPT = 256
 """A group keeps between this many and twice as many members that have no session. Those that left
 first are dropped first."""
+
+
+def required_level(spec: GroupSpec) -> tuple[int, str]:
+    """The feature level that a group with this spec needs, and the setting that needs it."""
+    if spec.serve_timeout_ms:
+        return SERVING_LEVEL, "serve_timeout"
+    return (FAILSAFE_LEVEL, "failsafe mode") if spec.failsafe_ms else (0, "")
 
 
 @dataclass(slots=True)

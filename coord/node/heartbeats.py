@@ -6,12 +6,18 @@ its node, so forwarding adds no delay. While entries follow each other one windo
 forward shortly before the next one is due; a batch that arrives too late costs one extra entry. If
 a session sends two heartbeats before they are forwarded, only the newer sequence number is
 committed and acknowledged.
+
+A member stops repeating `taken` when it gets an acknowledgement. So a sequence number is never
+committed before the `taken` that came with it. Callers wait for that, so it does not wait for the
+end of the window.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from math import inf
 from typing import cast
 
-from coord.core.commands import Renew, Taken
+from coord.core.commands import Renew, Serving, Taken
+from coord.core.events import Renewed
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Report
@@ -24,6 +30,8 @@ from coord.wire.replication import decode_replication, encode_replication
 WINDOW_SHARE = 40
 """The window is the shortest lease divided by this: 25 ms for a lease of 1 s."""
 WINDOW_MIN_MS, WINDOW_MAX_MS = 5, 100
+URGENT_MS = WINDOW_MIN_MS
+"""The least time between two urgent batches, so that a mass failover is still batched."""
 AHEAD_SHARE = 8
 """Followers forward their heartbeats 1/8 of a window before the next entry is due."""
 TAKEN_MAX = SLOTS_MAX
@@ -35,6 +43,25 @@ DEFERRED_PER_MESSAGE = 250
 once would stall it until it loses leadership, and then stall its successor."""
 
 
+class Urgency:
+    """Whether a batch has something that must not wait for the end of the window."""
+
+    def __init__(self) -> None:
+        self.due_ms: float = inf
+        self._sent_ms: float = -inf
+
+    def set(self) -> None:
+        self.due_ms = self._sent_ms + URGENT_MS
+
+    def on_sent(self, now_ms: int) -> None:
+        if self.due_ms != inf:
+            self.due_ms, self._sent_ms = inf, now_ms
+
+    def limit(self, due_ms: int) -> int:
+        """The time at which a batch is due, if it would otherwise be at `due_ms`."""
+        return due_ms if due_ms <= self.due_ms else int(max(0, self.due_ms))
+
+
 class HeartbeatBuffer:
     """The heartbeats that reached this node and are not yet in an applied entry."""
 
@@ -42,21 +69,24 @@ class HeartbeatBuffer:
         self.pending: dict[Handle, int] = {}
         self.unknown: dict[SessionId, tuple[int, str]] = {}
         """(sequence, sender's identity) for sessions unknown here. The leader may know them."""
-        self.taken: list[tuple[Handle, SlotIndex, Term]] = []
+        self.taken: dict[tuple[Handle, SlotIndex, Term], None] = {}
+        self.urgency = Urgency()
         self.since_ms = 0
         """When the first buffered heartbeat arrived."""
         self._entry_ms = 0
         """When this node last learned that heartbeats were committed."""
         self._in_flight: dict[Handle, tuple[int, int]] = {}
         """Forwarded but not yet applied: (sequence, time of forwarding)."""
+        self._taken_in_flight: dict[Handle, list[tuple[Handle, SlotIndex, Term]]] = {}
         self._last_sequence: dict[Handle, int] = {}
         """The sequence number of each session's last heartbeat at this node."""
         self._reports: dict[Handle, Report] = {}
         """The report in that heartbeat, unless it was empty."""
         self._unsent_reports: dict[Handle, None] = {}
         """Sessions whose report must be sent to the leader."""
-        self._unconfirmed: set[Handle] = set()
-        """Sessions whose report was forwarded with a heartbeat that is not applied yet."""
+        self._unconfirmed: dict[Handle, int] = {}
+        """Sessions whose report was forwarded with a heartbeat that is not applied yet, and that
+        heartbeat's sequence number."""
         self._deferred_reports: list[Handle] = []
         """Like `_unsent_reports`, but not urgent."""
 
@@ -72,6 +102,9 @@ class HeartbeatBuffer:
 
     def due_ms(self, leases: LeaseClock, *, local: bool = False) -> int:
         """When the buffer must be forwarded. `local`: this node is the leader."""
+        return self.urgency.limit(self._window_end_ms(leases, local))
+
+    def _window_end_ms(self, leases: LeaseClock, local: bool) -> int:
         window = window_ms(leases.shortest_wait_ms())
         if local:
             return self.since_ms + window
@@ -104,8 +137,10 @@ class HeartbeatBuffer:
         if current is not report and current != report:
             self._reports[handle] = report
             self._unsent_reports[handle] = None
+            if bool(current.not_serving) != bool(report.not_serving):
+                self.urgency.set()
         if taken:
-            self.taken += [(handle, slot, term) for slot, term in taken]
+            self.taken |= {(handle, slot, term): None for slot, term in taken}
 
     def add_unknown(self, session: SessionId, sequence: int, identity: str = "") -> None:
         """Buffers a heartbeat of a session that this node does not know. Raises as `add`."""
@@ -144,36 +179,52 @@ class HeartbeatBuffer:
                         detail=report.detail,
                         progress=report.progress,
                         replication=encode_replication(report.replication),
+                        not_serving=report.not_serving,
+                        reports_serving=report.reports_serving,
                         sequence=sequence,
                     ),
                 )
+        taken: dict[Handle, list[tuple[Handle, SlotIndex, Term]]] = {}
         for handle, slot, term in self.taken:
             message.taken.add(handle=handle, slot=slot, term=term)
+            taken.setdefault(handle, []).append((handle, slot, term))
+        self._taken_in_flight |= {handle: taken[handle] for handle in taken.keys() & self.pending}
         for handle, sequence in self.pending.items():
             self._in_flight[handle] = (sequence, now_ms)
-        self._unconfirmed |= self._unsent_reports.keys() & self.pending.keys()
+        for handle in self._unsent_reports.keys() & self.pending.keys():
+            self._unconfirmed[handle] = self.pending[handle]
+        self.urgency.on_sent(now_ms)
         self.pending = {}
         self.unknown = {}
-        self.taken = []
+        self.taken = {}
         self._unsent_reports = {}
         return message
 
-    def on_applied(self, at_ms: int, *sessions: Iterable[Handle]) -> None:
-        """Records an applied heartbeat entry, which renewed these sessions or refused to."""
+    def on_applied(self, at_ms: int, entry: Renewed) -> None:
+        """Records an applied heartbeat entry."""
         self._entry_ms = at_ms
         in_flight = self._in_flight
         if in_flight:
-            for handles in sessions:
+            for handles in (entry.handles, entry.not_renewed):
                 for handle in in_flight.keys() & handles:
                     del in_flight[handle]
-                    self._unconfirmed.discard(handle)
+        if self._taken_in_flight:
+            for handle in self._taken_in_flight.keys() - in_flight.keys():
+                del self._taken_in_flight[handle]
+        if self._unconfirmed:
+            # An earlier heartbeat does not show that the report has arrived.
+            sequences = dict(zip(entry.handles, entry.sequences, strict=True))
+            for handle in self._unconfirmed.keys() & sequences:
+                if self._unconfirmed[handle] <= sequences[handle]:
+                    del self._unconfirmed[handle]
 
     def remove(self, handle: Handle) -> None:
         self._in_flight.pop(handle, None)
         self._last_sequence.pop(handle, None)
         self._reports.pop(handle, None)
         self._unsent_reports.pop(handle, None)
-        self._unconfirmed.discard(handle)
+        self._unconfirmed.pop(handle, None)
+        self._taken_in_flight.pop(handle, None)
         self.pending.pop(handle, None)
 
     def requeue(
@@ -197,7 +248,8 @@ class HeartbeatBuffer:
         for handle, (sequence, sent_ms) in self._in_flight.items():
             if now_ms - sent_ms <= max_age_ms and handle not in self.pending:
                 self.pending[handle] = sequence
-        self._in_flight = {}
+                self.taken |= dict.fromkeys(self._taken_in_flight.get(handle, ()))
+        self._in_flight, self._taken_in_flight = {}, {}
         self.since_ms = now_ms
 
 
@@ -207,10 +259,12 @@ class RenewalBatch:
     def __init__(self) -> None:
         self.sequences: dict[int, int] = {}
         self.taken: list[Taken] = []
+        self.serving: list[Serving] = []
+        self.urgency = Urgency()
         self.since_ms = 0
 
     def __bool__(self) -> bool:
-        return bool(self.sequences or self.taken)
+        return bool(self.sequences or self.taken or self.serving)
 
     def add(self, handles: Iterable[int], sequences: Iterable[int], since_ms: int) -> None:
         """`since_ms`: when the first of these heartbeats reached its node."""
@@ -227,9 +281,11 @@ class RenewalBatch:
             handles=cast("tuple[Handle, ...]", tuple(self.sequences)),
             sequences=tuple(self.sequences.values()),
             taken=tuple(self.taken),
+            serving=tuple(self.serving),
         )
         self.sequences = {}
         self.taken = []
+        self.serving = []
         return renew
 
 
@@ -247,11 +303,14 @@ def window_ms(shortest_lease_ms: int | None) -> int:
 def report_from_proto(message: peer_pb2.Report) -> Report:
     """Most reports are empty; they all share the `NO_REPORT` object."""
     has_content = message.health or message.detail or message.HasField("replication")
-    if message.progress == NO_REPORT.progress and not has_content:
+    has_serving = message.not_serving or message.reports_serving
+    if message.progress == NO_REPORT.progress and not (has_content or has_serving):
         return NO_REPORT
     return Report(
         health=message.health,
         detail=message.detail,
         progress=message.progress,
         replication=decode_replication(message.replication),
+        not_serving=message.not_serving,
+        reports_serving=message.reports_serving,
     )

@@ -7,9 +7,10 @@ not have to wait for a second lease either.
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
+from math import inf
 
 from coord.core.commands import (
     Barrier,
@@ -43,13 +44,15 @@ from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
-from coord.core.state import FAILSAFE_LEVEL, IDENTITY_LEVEL, Group, Settings, State
+from coord.core.state import IDENTITY_LEVEL, Group, Settings, Slot, State, required_level
 from coord.engine.interface import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
 from coord.node.interface import MemberFacts
 from coord.node.pending import REQUESTS_MAX, not_leader
+from coord.node.serving import ServingReports
+from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 
@@ -66,6 +69,8 @@ EARLY_MAX = 1000
 """Heartbeat batches kept while a new leader catches up: a few seconds' worth from each node."""
 RENEW_MAX = 20_000
 """Heartbeats in one entry: 200 KB, well below the engine's limit of 1 MiB."""
+TAKEN_PER_ENTRY, SERVING_PER_ENTRY = 10_000, 250
+"""About 300 KB each, at most."""
 NEED_SPACE = (PutGroup, Configure, PutAppointment)
 """The requests that a leader refuses when its disk is low on space. They add to the state and can
 wait. All others keep or move primaries, remove something, or help to repair the cluster."""
@@ -119,6 +124,7 @@ class Leader:
         self._output = LeaderOutput()
         self._probes: dict[Handle, Probe] = {}
         self._progress = OwnerProgress()
+        self._serving = ServingReports()
         self._noop_index = LogIndex(0)
         self.peer_levels: dict[NodeName, int] = {}
         """The feature level that each connected peer supports."""
@@ -129,8 +135,8 @@ class Leader:
         self._settings = settings
         self._cluster_uid = cluster_uid
         self._groups = groups
-        self._groups_missing = False
-        """Some configured group has not been created yet."""
+        self._missing_level: int | None = None
+        """The lowest feature level that a configured group needs which has not been created yet."""
         self._groups_proposed: tuple[Group, ...] = ()
         self._clock = clock
         self._raft_term = 0
@@ -202,6 +208,7 @@ class Leader:
         self.reports.clear()
         self._probes.clear()
         self._progress = OwnerProgress()
+        self._serving = ServingReports()
         self._report_sequence.clear()
         self._opened_ms.clear()
         self._decided_ms.clear()
@@ -211,10 +218,10 @@ class Leader:
     def _bootstrap(self, state: State, now_ms: int) -> bool:
         """Proposes the cluster settings and new configured groups. True: not applied yet."""
         new = [group for group in self._groups if group.name not in state.seeded]
-        # An older node would create a group in failsafe mode without that setting.
-        supported = state.feature_level >= FAILSAFE_LEVEL
-        ready = tuple(group for group in new if supported or not group.spec.failsafe_ms)
-        self._groups_missing = bool(new)
+        # An older node would create a group without the settings that it does not know.
+        levels = {group.name: required_level(group.spec)[0] for group in new}
+        ready = tuple(group for group in new if levels[group.name] <= state.feature_level)
+        self._missing_level = min(levels.values(), default=None)
         if ready or not state.settings.cluster_id:
             if ready != self._groups_proposed:
                 self._groups_proposed, self._retry_ms = ready, 0
@@ -226,9 +233,10 @@ class Leader:
             self._raise_level(state, now_ms)
             return True
         if new:
+            level, setting = required_level(new[0].spec)
             self._output.decisions.append(
-                f"the configured group '{new[0].name}' is in failsafe mode, and is created when "
-                f"every node has run with feature level {FAILSAFE_LEVEL}: start or upgrade them"
+                f"the configured group '{new[0].name}' uses {setting}, and is created when "
+                f"every node has run with feature level {level}: start or upgrade them"
             )
         return False
 
@@ -254,13 +262,10 @@ class Leader:
             return  # They are sent again when a leader is known.
         # The state machine decides whether these sessions still exist.
         since_ms = now_ms - heartbeats.waited_ms
-        self._batch.add(heartbeats.handles, heartbeats.sequences, since_ms)
         if self.phase is LeaderPhase.CATCHING_UP:
-            if heartbeats.strange or heartbeats.reports or heartbeats.taken:
-                heartbeats.ClearField("handles")
-                heartbeats.ClearField("sequences")
-                self._early.append((origin, heartbeats))
+            self._add_early(origin, heartbeats, since_ms)
             return
+        self._batch.add(heartbeats.handles, heartbeats.sequences, since_ms)
         for heartbeat in heartbeats.strange:
             handle = state.handles.get(SessionId(heartbeat.session_id))
             if handle is not None:
@@ -274,12 +279,26 @@ class Leader:
         for taken in heartbeats.taken:
             self._record_taken(state, taken, now_ms)
 
+    def _add_early(self, origin: Origin, heartbeats: peer_pb2.Beats, since_ms: int) -> None:
+        """Batches the sequence numbers, except those that must stay with their `taken`. The rest
+        waits until the state is current."""
+        sequences = dict(zip(heartbeats.handles, heartbeats.sequences, strict=False))
+        handles = sequences.keys() & {taken.handle for taken in heartbeats.taken}
+        kept = {handle: sequences.pop(handle) for handle in sorted(handles)}
+        self._batch.add(sequences.keys(), sequences.values(), since_ms)
+        if heartbeats.strange or heartbeats.reports or heartbeats.taken:
+            heartbeats.handles[:], heartbeats.sequences[:] = list(kept), list(kept.values())
+            self._early.append((origin, heartbeats))
+
     def _record_report(self, state: State, handle: Handle, message: peer_pb2.Report) -> None:
         session = state.sessions.get(handle)
         if session is None or self._report_sequence.get(handle, -1) > message.sequence:
             return
-        self._report_sequence[session.handle] = message.sequence
         previous, report = self.reports.get(handle), report_from_proto(message)
+        # A new leader may first hear from a node that the member has left.
+        if self.has_report(handle) or message.sequence >= state.renewed[handle][1]:
+            self._serving.add(session, report)
+        self._report_sequence[session.handle] = message.sequence
         if previous is None and report is NO_REPORT:
             return  # The common case, and the default for a member without a report.
         self.reports[session.handle] = report
@@ -319,14 +338,25 @@ class Leader:
         session = state.sessions.get(Handle(taken.handle))
         if session is None:
             return
-        slot, term = SlotIndex(taken.slot), Term(taken.term)
-        since_ms = self._granted_ms.pop((session.group, slot, term), None)
+        index, term = SlotIndex(taken.slot), Term(taken.term)
+        since_ms = self._granted_ms.pop((session.group, index, term), None)
+        slots = state.groups[session.group].slots
+        slot = slots[index] if 0 <= index < len(slots) else Slot()
+        if slot.starting and (slot.owner, slot.term) == (session.handle, term):
+            if since_ms is None:
+                since_ms = now_ms - self.view(state).age_ms(slot.granted_at_ms)
+            self._serving.on_taken(session)
+            if is_urgent(state, session):
+                self._batch.urgency.set()
+        elif session.reports_serving and term > slot.term:
+            # A follower may apply a grant before a leader with a slow disk does.
+            since_ms = self._decided_ms.get(session.group, now_ms)
         if since_ms is not None:
             if not self._batch:
                 self._batch.since_ms = now_ms
             delay_ms = max(1, now_ms - since_ms)
             self._batch.taken.append(
-                Taken(handle=session.handle, slot=slot, term=term, delay_ms=delay_ms)
+                Taken(handle=session.handle, slot=index, term=term, delay_ms=delay_ms)
             )
 
     def handle_held(self, peer: NodeName, held: peer_pb2.Held, state: State, now_ms: int) -> None:
@@ -364,15 +394,18 @@ class Leader:
                     self._probes.pop(session.handle, None)
                     self._report_sequence.pop(session.handle, None)
                     self._opened_ms.pop(session.handle, None)
+                    self._serving.remove(session)
                 case GroupChanged(name) if name in self._progress.latest:
                     if name in state.groups:
                         self._progress.mark_changed(name)
                     else:
                         del self._progress.latest[name]
                 case NodesChanged():  # The feature level may have been raised.
+                    self._serving.touch_all()
                     for name in self._progress.latest:
                         self._progress.mark_changed(name)
                 case Moved(transition):
+                    self._serving.touch(transition.group)
                     if self.reports:
                         self._progress.mark_changed(transition.group)
                     since_ms = self._decided_ms.pop(transition.group, now_ms)
@@ -424,18 +457,20 @@ class Leader:
             state.feature_level < FEATURE_LEVEL or not state.settings.cluster_uid
         ):
             self._raise_level(state, now_ms)
+        if now_ms >= self._serving.due_ms:
+            self._batch_serving(state, now_ms)
         collecting = self.phase is LeaderPhase.COLLECTING
         if collecting and (not self._awaited or now_ms >= self._deadline_ms):
-            self._propose_renewals(state)
+            self._propose_renewals(state, now_ms)
             self.phase = LeaderPhase.COMMITTING
             self._retry_ms = 0
         if self.phase is LeaderPhase.COMMITTING:
             self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
         if self._batch and (now_ms >= self._batch_due_ms or self._leases.due()):
-            self._propose_renewals(state)
+            self._propose_renewals(state, now_ms)
         if self.phase is not LeaderPhase.ACTIVE:
             return
-        if self._groups_missing and state.feature_level >= FAILSAFE_LEVEL:
+        if self._missing_level is not None and state.feature_level >= self._missing_level:
             self._bootstrap(state, now_ms)
         # A request or an expiry may end an owner's session: log its last progress first.
         if self._progress.pending and (self._requests or self._leases.due()):
@@ -467,19 +502,20 @@ class Leader:
         if progress := self._progress.take(state, self.reports):
             self._propose(Renew(progress=progress))
 
-    def _propose_renewals(self, state: State) -> None:
-        renew = self._batch.command()
-        for start in range(0, max(1, len(renew.handles)), RENEW_MAX):
-            end = start + RENEW_MAX
-            taken = renew.taken if start == 0 else ()
-            part = Renew(
-                handles=renew.handles[start:end],
-                sequences=renew.sequences[start:end],
-                taken=taken,
-                progress=self._progress.take(state, self.reports),
-            )
-            if part.handles or part.taken or part.progress:
-                self._propose(part)
+    def _batch_serving(self, state: State, now_ms: int) -> None:
+        for update in self._serving.take(state, now_ms, self._clock.now_ms()):
+            if not self._batch:
+                self._batch.since_ms = now_ms
+            self._batch.serving.append(update)
+            if bool(update.not_serving) != bool(state.sessions[update.handle].not_serving):
+                self._batch.urgency.set()
+
+    def _propose_renewals(self, state: State, now_ms: int) -> None:
+        self._batch.urgency.on_sent(now_ms)
+        renew = replace(self._batch.command(), progress=self._progress.take(state, self.reports))
+        for part in _split_renewal(renew):
+            if not self._propose(part):
+                return
 
     def _complete_requests(self, view: View, now_ms: int) -> None:
         while self._requests:
@@ -522,7 +558,7 @@ class Leader:
             self._retry_ms = now_ms + RETRY_MS
             self._propose(command)
 
-    def _propose(self, command: Command) -> None:
+    def _propose(self, command: Command) -> bool:
         """Logs a failure instead of raising: decisions and heartbeats are repeated anyway."""
         try:
             self._engine.propose(encode_command(command))
@@ -530,6 +566,8 @@ class Leader:
             self._output.decisions.append(
                 f"a {type(command).__name__} could not be proposed: {error}"
             )
+            return False
+        return True
 
     # ---- time ----
 
@@ -539,11 +577,14 @@ class Leader:
             return (
                 self._batch.since_ms
             )  # No batching: members have already waited for the election.
-        return self._batch.since_ms + window_ms(self._leases.shortest_wait_ms())
+        window = window_ms(self._leases.shortest_wait_ms())
+        return self._batch.urgency.limit(self._batch.since_ms + window)
 
     def due_in_ms(self, now_ms: int) -> int | None:
         """Time until `propose_due` has work, without new input; None: it has none."""
         delays = [self._batch_due_ms - now_ms] if self._batch else []
+        if self._serving.due_ms != inf:
+            delays.append(int(max(now_ms, self._serving.due_ms)) - now_ms)
         if self.phase is LeaderPhase.COLLECTING:
             delays.append(self._deadline_ms - now_ms if self._awaited else 0)
         elif self.phase is not LeaderPhase.ACTIVE and self._retry_ms:
@@ -565,6 +606,25 @@ def _starting_at(command: SetPause, now_ms: WallMs) -> SetPause:
     """The node that took the request may not have had the cluster's time."""
     until_ms = command.until_ms and command.until_ms - command.at_ms + now_ms
     return replace(command, at_ms=now_ms, until_ms=WallMs(until_ms))
+
+
+def _split_renewal(rest: Renew) -> Iterator[Renew]:
+    """Splits a batch into entries of bounded size. No sequence number goes ahead of a `taken`."""
+    while rest.handles or rest.taken or rest.serving or rest.progress:
+        count = RENEW_MAX if len(rest.taken) <= TAKEN_PER_ENTRY else 0
+        yield Renew(
+            handles=rest.handles[:count],
+            sequences=rest.sequences[:count],
+            taken=rest.taken[:TAKEN_PER_ENTRY],
+            serving=rest.serving[:SERVING_PER_ENTRY],
+            progress=rest.progress,
+        )
+        rest = Renew(
+            handles=rest.handles[count:],
+            sequences=rest.sequences[count:],
+            taken=rest.taken[TAKEN_PER_ENTRY:],
+            serving=rest.serving[SERVING_PER_ENTRY:],
+        )
 
 
 def _split_command(command: Command) -> Sequence[Command]:

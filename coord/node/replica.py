@@ -35,6 +35,7 @@ from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
 from coord.node.leader import Leader, LeaderOutput, LeaderPhase
 from coord.node.pending import PendingRequests
+from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command
 from coord.wire.states import decode_state
@@ -217,7 +218,7 @@ class Replica:
     ) -> bool:
         """Buffers a member's heartbeat. Acknowledge it only when `Renewed` has its sequence.
 
-        Returns True if the buffer was empty, in which case `due_in_ms` may have become shorter.
+        Returns True if `due_in_ms` may have become shorter.
         `identity` is the caller, for the leader to check if this node does not know the session.
         """
         first = not (self._heartbeats.pending or self._heartbeats.waiting)
@@ -225,10 +226,14 @@ class Replica:
             self._heartbeats.since_ms = self._now_ms()
         handle = self.state.handles.get(session)
         if handle is None:
-            self._heartbeats.add_unknown(session, sequence, identity)
-        else:
-            self._heartbeats.add(handle, sequence, report, taken)
-        return first
+            # `taken` is dropped, so the member must not get an acknowledgement of this sequence.
+            self._heartbeats.add_unknown(session, 0 if taken else sequence, identity)
+            return first
+        urgent_ms = self._heartbeats.urgency.due_ms
+        self._heartbeats.add(handle, sequence, report, taken)
+        if taken and is_urgent(self.state, self.state.sessions[handle]):
+            self._heartbeats.urgency.set()
+        return first or self._heartbeats.urgency.due_ms < urgent_ms
 
     def submit(self, request_id: str, command: bytes) -> bool:
         """Sends a command to the leader, and resends it until it is answered or given up.
@@ -471,10 +476,10 @@ class Replica:
         """Updates the lease clock, the heartbeat buffer and the pending requests."""
         for event in events:
             match event:
-                case Renewed(index, handles, _, not_renewed):
+                case Renewed(index, handles, _, _):
                     self.leases.renewed(handles, index, appended_ms)
                     at_ms = self._now_ms() - (self.leases.now_ms - appended_ms)
-                    self._heartbeats.on_applied(at_ms, handles, not_renewed)
+                    self._heartbeats.on_applied(at_ms, event)
                 case Opened(session):
                     self.leases.opened(
                         session.handle,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.core.events import Event, GroupChanged, Moved, SlotsChanged, TakenOver
+from coord.core.events import Event, GroupChanged, Moved, ServingChanged, SlotsChanged, TakenOver
 from coord.core.ids import GroupName
 from coord.core.state import Transition
 from coord.errors import TooMuch, Unavailable
@@ -171,7 +171,7 @@ class WatchHub:
         changed: dict[GroupName, None] = {}
         for event in events:
             match event:
-                case SlotsChanged(group, _) | GroupChanged(group):
+                case SlotsChanged(group, _) | ServingChanged(group) | GroupChanged(group):
                     changed[group] = None
                 case Moved(transition) | TakenOver(transition):
                     changed[transition.group] = None

@@ -16,12 +16,13 @@ from coord.core.ids import (
     NAME,
     NAME_RULE,
     GroupName,
+    Handle,
     LogIndex,
     MemberId,
     SessionId,
     WallMs,
 )
-from coord.core.serving import slot_state
+from coord.core.serving import slot_state, state_detail
 from coord.core.slo import summarize_delays
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import (
@@ -52,6 +53,8 @@ DURATION_MAX_MS: Final = 315_576_000_000_000
 NUMBER_MAX: Final = (1 << 63) - 1
 """The largest number that the stored formats hold."""
 SESSION_ID_BYTES: Final = 16
+DETAILED_SLOTS_MAX: Final = 16
+"""In a larger group each owner's `state_detail` is given once, or the message could be 20 MB."""
 
 
 # ---- times ----
@@ -139,6 +142,7 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         witness=request.witness,
         drillable=request.drillable,
         host_clock=request.host_clock,
+        reports_serving=request.reports_serving,
         resume=SessionId(resume),
     )
 
@@ -206,7 +210,8 @@ def spec_to_proto(spec: GroupSpec) -> types_pb2.GroupSpec:
 
 def slot_to_proto(index: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:
     """`owner` is the session that `slot.owner` refers to."""
-    return types_pb2.Slot(**_slot_fields(index, slot, owner))
+    fields = _slot_fields(index, slot, owner)
+    return types_pb2.Slot(**fields, state_detail=state_detail(slot, owner))
 
 
 def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any]:
@@ -254,8 +259,13 @@ def group_to_proto(state: State, group: Group) -> types_pb2.Group:
         ],
     )
     add, sessions = message.slots.add, state.sessions
+    detailed: set[Handle] = set()
     for index, slot in enumerate(group.slots):
-        add(**_slot_fields(index, slot, sessions.get(slot.owner)))
+        added = add(**_slot_fields(index, slot, sessions.get(slot.owner)))
+        if slot.not_serving and slot.owner not in detailed:
+            added.state_detail = state_detail(slot, sessions.get(slot.owner))
+            if len(group.slots) > DETAILED_SLOTS_MAX:
+                detailed.add(slot.owner)
     return message
 
 
@@ -335,7 +345,16 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
         evidence=transition.evidence,
         actor=transition.actor,
         verdicts=[verdict_to_proto(verdict) for verdict in transition.verdicts],
+        successor_state=_successor_state(transition),
     )
+
+
+def _successor_state(transition: Transition) -> str:
+    if transition.unserved_ms:
+        return "never_served"
+    if transition.starting:
+        return "starting"
+    return "served" if transition.acknowledged_ms else ""
 
 
 def audit_to_proto(entry: Audit) -> admin_pb2.AuditEntry:

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.core.commands import Renew, Taken
+from coord.core.events import Renewed
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.replication import Replication, ReplicationState
@@ -30,7 +31,7 @@ def test_a_follower_forwards_shortly_before_the_next_entry(buffer, entry_ms, due
     """The window is 75 ms, and the first heartbeat arrived at 1000."""
     leases = LeaseClock(0)
     leases.opened(1, 1, 0, 3000, 0)
-    buffer.on_applied(entry_ms)
+    buffer.on_applied(entry_ms, Renewed(1, (), (), ()))
     buffer.since_ms = 1000
     assert (buffer.due_ms(leases), buffer.due_ms(leases, local=True)) == (due_ms, 1075)
 
@@ -61,6 +62,8 @@ def test_a_message_has_everything_that_was_buffered(buffer):
         Report(health=1),
         Report(detail="slow"),
         Report(progress=0),
+        Report(not_serving="restarting"),
+        Report(reports_serving=True),
         Report(replication=Replication(state=ReplicationState.STOPPED)),
     ],
 )
@@ -70,7 +73,7 @@ def test_a_report_reaches_the_leader_whole_and_only_when_it_changes(buffer, repo
         buffer.add(1, sequence, current, ())
         sent = [report_from_proto(one.report) for one in buffer.take(0).reports]
         assert sent == [current] * is_sent
-        buffer.on_applied(0, [], [1])
+        buffer.on_applied(0, Renewed(1, (1,), (sequence,), ()))
 
 
 def test_numbers_and_the_buffer_are_bounded(buffer, monkeypatch):
@@ -93,13 +96,33 @@ def test_a_new_leader_gets_the_recent_heartbeats_that_were_not_applied(buffer):
     for handle in (2, 3, 4, 5):
         buffer.add(handle, 1, NO_REPORT, ())
     buffer.take(100)
-    buffer.on_applied(110, [3])
+    buffer.on_applied(110, Renewed(1, (3,), (1,), ()))
     buffer.add(4, 2, NO_REPORT, ())
     buffer.remove(5)
     buffer.requeue(400, 300, {})
     assert (buffer.pending, buffer.since_ms) == ({2: 1, 4: 2}, 400)
     assert {one.handle for one in buffer.take(450).reports} == {1, 2, 3, 4}
     assert (buffer.waiting, buffer.since_ms) == (False, 450)
+
+
+def test_a_heartbeat_goes_to_a_new_leader_with_its_taken(buffer):
+    buffer.add(1, 1, NO_REPORT, [(0, 7)])
+    buffer.add(2, 1, NO_REPORT, [(1, 8)])
+    buffer.take(100)
+    buffer.on_applied(110, Renewed(1, (2,), (1,), ()))
+    buffer.requeue(200, 300, {})
+    again = buffer.take(200)
+    assert (again.handles, [(one.handle, one.term) for one in again.taken]) == ([1], [(1, 7)])
+
+
+def test_a_lost_report_is_sent_again_although_an_earlier_heartbeat_was_applied(buffer):
+    buffer.add(1, 1, Report(not_serving="restarting"), ())
+    buffer.take(0)
+    buffer.add(1, 2, NO_REPORT, ())
+    buffer.take(10)
+    buffer.on_applied(20, Renewed(1, (1,), (1,), ()))
+    buffer.add(1, 3, NO_REPORT, ())
+    assert [report_from_proto(one.report) for one in buffer.take(30).reports] == [NO_REPORT]
 
 
 def test_nothing_of_an_ended_session_is_sent(buffer):

@@ -1,6 +1,7 @@
 """The heartbeat buffer: which reports a node sends to the leader."""
 
 from coord.api.v1.member_pb2 import Beat
+from coord.core.events import Renewed
 from coord.core.ids import Handle, LogIndex
 from coord.core.planning.ranking import FAILED, HEALTHY, Report
 from coord.node.heartbeats import DEFERRED_PER_MESSAGE, HeartbeatBuffer
@@ -42,7 +43,7 @@ def test_a_member_that_comes_back_from_another_node_is_reported_again() -> None:
     for sequence, expected in ((1, {MEMBER: HEALTHY}), (2, {}), (4, {MEMBER: HEALTHY})):
         buffer.add(MEMBER, sequence, PLAIN, ())
         assert take_reports(buffer) == expected
-        buffer.on_applied(0, [MEMBER])
+        buffer.on_applied(0, Renewed(1, (MEMBER,), (sequence,), ()))
 
 
 def test_a_report_is_repeated_until_its_heartbeat_is_applied() -> None:

@@ -231,7 +231,7 @@ def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
     assert (node.step(LEVEL_WAIT_MS - 1), node.leader.phase) == ([], LeaderPhase.CATCHING_UP)
     if not in_time:
         assert (node.step(1), node.leader.phase) == ([], LeaderPhase.COLLECTING)
-        assert "group 'f' is in failsafe mode" in node.output.decisions[0]
+        assert "group 'f' uses failsafe mode" in node.output.decisions[0]
         node.apply(*node.step(COLLECT_MS))
     node.leader.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
     assert node.step() == [c.RaiseLevel(level=FAILSAFE_LEVEL)]

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from coord.core.ids import TERM_COUNTER_BITS
-from coord.errors import InvalidArgument, Unavailable
+from coord.errors import InvalidArgument, TooMuch, Unavailable
 from coord.node.taken import check_taken
 from tests.support.node.scripted import Log
 
@@ -20,10 +20,13 @@ def state():
     return log.state
 
 
-def test_entries_are_dropped_for_an_unknown_session_or_a_full_buffer(state):
+def test_entries_that_only_measure_a_delay_are_dropped_when_the_buffer_is_full(state):
     taken = [(1, TERM), (0, TERM)]
     assert check_taken(state, b"a", taken, 2) == taken
-    assert check_taken(state, b"a", taken, 1) == check_taken(state, b"x", taken, 2) == []
+    assert check_taken(state, b"a", taken, 1) == []
+    state.sessions[1] = replace(state.sessions[1], reports_serving=True)
+    with pytest.raises(TooMuch, match="send them again"):
+        check_taken(state, b"a", taken, 1)
 
 
 @pytest.mark.parametrize(("others", "got"), [([], "slot 2"), ([(0, 1), (1, 1)], "3 entries")])

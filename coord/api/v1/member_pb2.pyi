@@ -96,7 +96,7 @@ class Open(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ...) -> None: ...
 
 class Opened(_message.Message):
-    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm")
+    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +104,7 @@ class Opened(_message.Message):
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MAX_CLOCK_DRIFT_PPM_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     session_id: bytes
@@ -111,7 +112,8 @@ class Opened(_message.Message):
     heartbeat: _duration_pb2.Duration
     resume_token: bytes
     max_clock_drift_ppm: int
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ...) -> None: ...
+    reports_serving: bool
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ..., reports_serving: bool = ...) -> None: ...
 
 class OpenFailed(_message.Message):
     __slots__ = ("group", "member", "reason", "message", "request_id", "metadata")
@@ -145,7 +147,7 @@ class Beats(_message.Message):
     def __init__(self, beats: _Optional[_Iterable[_Union[Beat, _Mapping]]] = ..., accept_waiting: bool = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication", "not_serving")
+    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication", "not_serving", "reports_serving")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +157,7 @@ class Beat(_message.Message):
     ROLES_MARK_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     sequence: int
     health: _types_pb2.Health
@@ -164,7 +167,8 @@ class Beat(_message.Message):
     roles_mark: int
     replication: _types_pb2.Replication
     not_serving: str
-    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ..., replication: _Optional[_Union[_types_pb2.Replication, _Mapping]] = ..., not_serving: _Optional[str] = ...) -> None: ...
+    reports_serving: bool
+    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ..., replication: _Optional[_Union[_types_pb2.Replication, _Mapping]] = ..., not_serving: _Optional[str] = ..., reports_serving: bool = ...) -> None: ...
 
 class SlotTerm(_message.Message):
     __slots__ = ("slot", "term")

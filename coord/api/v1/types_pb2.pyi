@@ -144,7 +144,7 @@ class NodeAddress(_message.Message):
     def __init__(self, name: _Optional[str] = ..., api: _Optional[str] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
-    __slots__ = ("slots", "lease", "failover", "failback", "failback_hold", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window", "start_grace", "hold", "release_timeout", "max_moves", "objective", "drill_every", "resume", "probe", "failsafe")
+    __slots__ = ("slots", "lease", "failover", "failback", "failback_hold", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window", "start_grace", "hold", "release_timeout", "max_moves", "objective", "drill_every", "resume", "probe", "failsafe", "serve_timeout")
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     FAILOVER_FIELD_NUMBER: _ClassVar[int]
@@ -164,6 +164,7 @@ class GroupSpec(_message.Message):
     RESUME_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
+    SERVE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     slots: int
     lease: _duration_pb2.Duration
     failover: FailoverMode
@@ -183,7 +184,8 @@ class GroupSpec(_message.Message):
     resume: bool
     probe: str
     failsafe: _duration_pb2.Duration
-    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    serve_timeout: _duration_pb2.Duration
+    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Slot(_message.Message):
     __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since", "state", "state_detail")
@@ -445,7 +447,7 @@ class Move(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old_owner: _Optional[str] = ..., new_owner: _Optional[str] = ...) -> None: ...
 
 class Transition(_message.Message):
-    __slots__ = ("index", "group", "at", "cause", "moves", "move_count", "detect", "decide", "acknowledged", "total", "evidence", "actor", "verdicts")
+    __slots__ = ("index", "group", "at", "cause", "moves", "move_count", "detect", "decide", "acknowledged", "total", "evidence", "actor", "verdicts", "successor_state")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
@@ -459,6 +461,7 @@ class Transition(_message.Message):
     EVIDENCE_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_STATE_FIELD_NUMBER: _ClassVar[int]
     index: int
     group: str
     at: _timestamp_pb2.Timestamp
@@ -472,7 +475,8 @@ class Transition(_message.Message):
     evidence: str
     actor: str
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
-    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
+    successor_state: str
+    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., successor_state: _Optional[str] = ...) -> None: ...
 
 class Node(_message.Message):
     __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index", "certificates_expire", "certificate_problem", "waiting_for", "clock_offset", "disk_warnings")

@@ -53,11 +53,11 @@ from coord.core.commands import (
     SetPause,
     Transfer,
 )
-from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin, configure, failsafe, restore, routers, transfers
+from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed
+from coord.core.fsm import admin, configure, failsafe, restore, routers, serving, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
-from coord.core.state import REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State, Transition
+from coord.core.state import REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State
 
 
 def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
@@ -122,10 +122,10 @@ def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
     events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(not_renewed))]
     for reported in command.progress:
         _record_progress(state, reported)
-    for taken in command.taken:
-        transition = _record_takeover(state, taken.handle, taken.slot, taken.term, taken.delay_ms)
-        if transition is not None:
-            events.append(TakenOver(transition))
+    if command.serving:
+        events += serving.record_reports(state, command.serving)
+    if command.taken:
+        events += serving.record_taken(state, command.taken)
     return events
 
 
@@ -135,25 +135,6 @@ def _record_progress(state: State, reported: Progress) -> None:
     if session is not None:
         group = state.groups[session.group]
         state.groups[group.name] = replace(group, progress=reported.progress)
-
-
-def _record_takeover(
-    state: State, handle: Handle, slot: int, term: int, delay_ms: int
-) -> Transition | None:
-    """Adds the new owner's confirmation delay to the transition that granted this term."""
-    session = state.sessions.get(handle)
-    if session is None:
-        return None
-    history = state.history.get(session.group, ())
-    for position in range(len(history) - 1, -1, -1):
-        transition = history[position]
-        if any(move.slot == slot and move.term == term for move in transition.moves):
-            if transition.acknowledged_ms >= max(1, delay_ms):
-                return None
-            updated = replace(transition, acknowledged_ms=max(1, delay_ms))
-            state.history[session.group] = (*history[:position], updated, *history[position + 1 :])
-            return updated
-    return None
 
 
 def _refuse(txn: Transaction, command: Refuse) -> Outcome:

@@ -20,6 +20,7 @@ from coord.core.events import (
     Opened,
     SlotsChanged,
 )
+from coord.core.fsm.serving import record_unserved
 from coord.core.ids import (
     NO_SESSION,
     TERM_COUNTER_BITS,
@@ -70,6 +71,7 @@ class Transaction:
         self._before: dict[GroupName, dict[SlotIndex, Slot]] = {}
         self._causes: dict[GroupName, Cause] = {}
         self._changed_groups: dict[GroupName, None] = {}
+        self._unserved: dict[GroupName, list[tuple[Slot, Cause]]] = {}
 
     # ---- slots ----
 
@@ -93,6 +95,8 @@ class Transaction:
         if old is None:
             return
         self._causes.setdefault(group, cause)
+        if old.starting:
+            self._unserved.setdefault(group, []).append((old, cause))
         keep_request = self.state.feature_level >= GRANT_RULES_LEVEL
         self.put_slot(
             group,
@@ -105,6 +109,8 @@ class Transaction:
                 vacant_detect_ms=self.reasons[group].detect_ms if group in self.reasons else 0,
                 release=None,
                 vacant_request=old.release if keep_request else None,
+                starting=LogIndex(0),
+                not_serving=False,
             ),
         )
         if record := self.state.groups[group].failsafe:
@@ -126,6 +132,8 @@ class Transaction:
                 last_member=session.member,
                 granted_at_ms=self.at_ms,
                 forced=forced and state.feature_level >= LINEAGE_LEVEL,
+                starting=self.index if session.reports_serving else LogIndex(0),
+                not_serving=bool(session.not_serving),
             ),
         )
         if record := state.groups[group].failsafe:
@@ -166,6 +174,7 @@ class Transaction:
             identity=opening.identity,
             drillable=opening.drillable,
             host_clock=opening.host_clock,
+            reports_serving=opening.reports_serving,
             ttl_ms=min(lease_ms, state.settings.lease_max_ms),
             drift_ppm=state.settings.drift_ppm,
             opened_index=self.index,
@@ -267,6 +276,8 @@ class Transaction:
 
     def finish(self) -> list[Event]:
         """Writes the slots back, records the transitions, and returns the entry's events."""
+        for group, lost in self._unserved.items():
+            record_unserved(self.state, group, lost, self.at_ms)
         for group, slots in self._slots.items():
             record = self.state.groups[group]
             self.state.groups[group] = replace(record, slots=_trim_slots(slots, record.spec.slots))
@@ -329,6 +340,7 @@ class Transaction:
             evidence=reason.evidence,
             actor=reason.actor,
             verdicts=reason.verdicts,
+            starting=sum(slots[move.slot].starting == self.index for move in moves),
         )
         past = self.state.history.get(group, ())
         self.state.history[group] = history.append_transition(past, transition)

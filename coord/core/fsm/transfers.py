@@ -17,6 +17,7 @@ from coord.core.state import (
     GRANT_RULES_LEVEL,
     IDENTITY_LEVEL,
     ROUTED_SLOT,
+    SERVING_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Group,
@@ -37,6 +38,8 @@ def open_session(txn: Transaction, command: Open) -> Outcome:
     state, opening = txn.state, command.opening
     if state.feature_level < IDENTITY_LEVEL:
         opening = replace(opening, host_clock="")  # An older node does not see the field.
+    if state.feature_level < SERVING_LEVEL:
+        opening = replace(opening, reports_serving=False)
     group = state.groups.get(opening.group)
     if group is None or group.deleting:
         return rejected(

@@ -173,7 +173,10 @@ class _Assignment:
         if request.cause not in OPERATOR_CAUSES:
             # After a failure, rank the candidates again instead of using the request's target.
             released = slot.owner != NO_SESSION and slot.owner not in self._ended
-            if blocked or not released or request.cause == Cause.UNHEALTHY:
+            if blocked or not released:
+                return False
+            # For an owner that never served, the target was chosen by stricter rules.
+            if request.cause == Cause.UNHEALTHY and not slot.starting:
                 return False
         elif _paused_since_vacant(self._group, slot):
             return False
@@ -242,7 +245,9 @@ class _Assignment:
         tiers: dict[tuple[int, ...], list[Candidate]] = {}
         for number, c in enumerate(self._ranking.eligible):
             tier_key = (
-                (c.silent, c.report.health, c.in_start_grace) if group.spec.slots > 1 else (number,)
+                (c.silent, c.report.health, c.passed_over, c.in_start_grace)
+                if group.spec.slots > 1
+                else (number,)
             )
             tiers.setdefault((c.session.handle in owners, *tier_key), []).append(c)
         for _, tier in sorted(tiers.items()):

@@ -1,14 +1,15 @@
 """Moves groups out of a drained zone or region one at a time.
 
 Moving all groups at once would cause an outage if the destination cannot take the load. So each
-group starts only when the previous group's new owner has taken over.
+group starts only when the previous group's new owner serves.
 """
 
 from coord.core.ids import GroupName, LogIndex, MonoMs
+from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.view import View
 
 TIMEOUT_MS = 3_000
-"""How long to wait for a new owner's confirmation. Some members never send one."""
+"""How long to wait for a new owner's confirmation, if it does not report serving."""
 POLL_MS = 1_000
 """A waiting group is checked again after this long, even if no event occurs."""
 
@@ -32,7 +33,7 @@ class DrainQueue:
         return True
 
     def _has_moved(self, view: View, name: GroupName | None) -> bool:
-        """Whether the group's new owners have taken over, or the wait has timed out."""
+        """Whether the group's new owners serve, or the wait has timed out."""
         group = view.state.groups.get(name or GroupName(""))
         if group is None:
             return True
@@ -40,6 +41,8 @@ class DrainQueue:
         if any(slot.release for slot in group.slots):
             self._since_ms = now_ms
             return False
+        if any(slot.starting for slot in group.slots):
+            return now_ms >= self._since_ms + (serve_timeout_ms(group) or DEFAULT_TIMEOUT_MS)
         last = view.state.history.get(group.name, ())[-1:]
         if last and last[0].index > self._since_index and last[0].acknowledged_ms:
             return True

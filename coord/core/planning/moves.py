@@ -1,17 +1,19 @@
 """Plans handovers from live owners. The owner is always asked to release the slot first.
 
 The reasons, in order: the group is deleted or has fewer slots, the member is removed or drained,
-the owner is unhealthy and a healthier standby exists, a member of higher priority is back
-(failback), the load is uneven. Except for a removal, an owner is asked only if another member would
-be granted the slot now. A drain and a failback also wait until that member has caught up.
+the owner has not served for too long, it is unhealthy and a healthier standby exists, a member of
+higher priority is back (failback), the load is uneven. Except for a removal, an owner is asked only
+if another member would be granted the slot now. A drain and a failback also wait until that member
+has caught up.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.fsm.transfers import drained_place, is_eligible
 from coord.core.ids import NO_SESSION, Handle, MemberId, MonoMs, SlotIndex, Term
+from coord.core.planning import not_serving
 from coord.core.planning.assignment import choose, rank_for, why_blocked
 from coord.core.planning.catch_up import why_behind
 from coord.core.planning.drain_order import POLL_MS, DrainQueue
@@ -49,6 +51,7 @@ class Timers:
     retry_at_ms: int = 0
     pause: tuple[Pause, MonoMs] | None = None
     """The latest pause with an end, and when this leader first saw it."""
+    serve: not_serving.ServeTimers = field(default_factory=not_serving.ServeTimers)
 
 
 def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
@@ -66,21 +69,26 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
     proposal, drain_ms = _plan_drain(view, group, timers, drain_queue)
     if proposal or group.pause or group.spec.failover == FailoverMode.MANUAL:
         return proposal, drain_ms
-    if any(slot.owner == NO_SESSION for slot in group.slots):
+    owned = [slot for slot in group.slots if slot.owner != NO_SESSION]
+    if not owned:
         return None, drain_ms
-    if why_blocked(view, group, group.slots[0], Cause.NONE):
+    if why_blocked(view, group, owned[0], Cause.NONE):
         return None, POLL_MS
     recheck_ms: int | None = _backoff_ms(view, group, timers)
-    if not recheck_ms and len(group.slots) == 1:
-        proposal, recheck_ms = _replace_unhealthy(view, group)
-        if not proposal and not recheck_ms:
-            proposal, recheck_ms = _failback(view, group, timers, previous_failback)
-    elif not recheck_ms and not drain_ms:
-        proposal, recheck_ms = _rebalance(view, group)
+    serve_ms = None
+    if not recheck_ms:
+        proposal, serve_ms = _replace_not_serving(view, group, timers)
+    if not proposal and not recheck_ms and len(owned) == len(group.slots):
+        if len(group.slots) == 1:
+            proposal, recheck_ms = _replace_unhealthy(view, group)
+            if not proposal and not recheck_ms:
+                proposal, recheck_ms = _failback(view, group, timers, previous_failback)
+        elif not drain_ms:
+            proposal, recheck_ms = _rebalance(view, group)
     if proposal and isinstance(proposal[0], AskRelease):
         request = proposal[0].asked[0]
         timers.requested = (request.slot, request.term, group.slots[request.slot].last_member)
-    return proposal, min(filter(None, (drain_ms, recheck_ms)), default=None)
+    return proposal, min(filter(None, (drain_ms, serve_ms, recheck_ms)), default=None)
 
 
 def _backoff_ms(view: View, group: Group, timers: Timers) -> int:
@@ -105,6 +113,10 @@ def _round_size(group: Group) -> int:
 def _is_uncertain(view: View, candidate: Candidate) -> bool:
     """Whether it may be dead or unfit. It can fill a vacant slot, but not replace a live owner."""
     return candidate.silent or candidate.awaiting_report or view.just_opened(candidate.session)
+
+
+def _may_serve(candidate: Candidate) -> bool:
+    return not candidate.passed_over and not candidate.session.not_serving
 
 
 def _request_release(
@@ -202,6 +214,33 @@ def _standbys(view: View, group: Group) -> tuple[Candidate, ...]:
     return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).eligible
 
 
+def _replace_not_serving(view: View, group: Group, timers: Timers) -> Plan:
+    """Moves the slots of an owner that has been starting or failing for `serve_timeout`."""
+    overdue, next_ms = timers.serve.overdue(view, group)
+    if not overdue:
+        return None, next_ms
+    candidates = {c.session.handle: c for c in view.candidates(group)}
+    for handle in dict.fromkeys(group.slots[index].owner for index in overdue):
+        owner = candidates[handle]
+        if owner.awaiting_report:
+            continue  # It may have begun to serve while there was no leader.
+        without = frozenset(
+            other
+            for other, c in candidates.items()
+            if other == handle
+            or _is_uncertain(view, c)
+            or not not_serving.may_replace(view, group, owner.session, c)
+        )
+        slots = [index for index in overdue if group.slots[index].owner == handle]
+        free = dict.fromkeys(slots[: _round_size(group)], Cause.UNHEALTHY)
+        if grants := choose(view, group, free, without=without).grants:
+            reason = not_serving.describe(group, owner.session, group.slots[slots[0]])
+            to = [candidates[grant.to].session.member for grant in grants]
+            moved = [grant.slot for grant in grants]
+            return _request_release(view, group, moved, Cause.UNHEALTHY, reason, to), None
+    return None, POLL_MS
+
+
 def _replace_unhealthy(view: View, group: Group) -> Plan:
     """Replaces a failed or degraded primary, but only with a healthier standby."""
     owner = view.state.sessions[group.slots[0].owner]
@@ -239,6 +278,8 @@ def _failback(
     if left_ms > 0:
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
+    if best.passed_over:
+        return None, POLL_MS
     if behind or best.in_start_grace or _is_uncertain(view, best):
         return None, RECHECK_MS
     if why_behind(view, group, SlotIndex(0), best, MonoMs(now_ms + left_ms)):
@@ -256,12 +297,12 @@ def _rebalance(view: View, group: Group) -> Plan:
     if any(c.awaiting_report for c in healthy):
         return None, RECHECK_MS
     mature = [c for c in healthy if not c.in_start_grace] or healthy
-    ready = [c for c in mature if not _is_uncertain(view, c)]
+    ready = [c for c in mature if not _is_uncertain(view, c) and _may_serve(c)]
     slots_of: dict[Handle, list[SlotIndex]] = {}
     for index, slot in enumerate(group.slots):
         slots_of.setdefault(slot.owner, []).append(SlotIndex(index))
     recipients = [Recipient(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
-    # An owner that only lags, is silent or is in its start grace keeps its slots, but gets no more.
+    # An owner that is healthy and eligible, but not ready, keeps its slots and gets no more.
     stranded = [
         slot
         for c in candidates

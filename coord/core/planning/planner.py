@@ -33,11 +33,12 @@ from coord.core.events import (
     Moved,
     Opened,
     ReleaseAsked,
+    ServingChanged,
     SlotsChanged,
     TakenOver,
 )
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
-from coord.core.planning import moves, routers
+from coord.core.planning import moves, not_serving, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
     Choice,
@@ -47,6 +48,7 @@ from coord.core.planning.assignment import (
 )
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
+from coord.core.slo import OUTAGES
 from coord.core.state import IDENTITY_LEVEL, ROUTED_SLOT, Cause, Group, Slot
 
 RETRY_MS = 500
@@ -177,6 +179,10 @@ class Planner:
                     self.touch(name)
                 case GroupChanged(name):
                     self.touch(name)
+                case ServingChanged(name) if group := view.state.groups.get(name):
+                    # The timer of a start is set at the grant, and is harmless once it serves.
+                    if any(slot.not_serving for slot in group.slots):
+                        self._dirty[name] = None
                 case Opened(session) | Ended(session, _, _):
                     self.touch(session.group)
                 case ReleaseAsked(_, name, _, _, _, _):
@@ -361,11 +367,13 @@ class Planner:
             released = group.slots[first].release
             cause = released.cause if released else causes[first]
             waited_ms = self._releases.waited_ms(group, causes, view.leases.now_ms)
+            # The outage began when the old owner should have served, and did not.
+            unserved_ms = not_serving.unserved_ms(view, group.slots[first]) * (cause in OUTAGES)
             reasons.append(
                 Reasoning(
                     group=name,
                     cause=cause,
-                    detect_ms=detect_ms,
+                    detect_ms=max(detect_ms, unserved_ms - waited_ms),
                     decide_ms=waited_ms,
                     evidence=_evidence(
                         cause,

@@ -31,6 +31,9 @@ class Report:
     progress: int = -1
     """In the group's own units. -1: not reported."""
     replication: Replication | None = None
+    not_serving: str = ""
+    reports_serving: bool = False
+    """Set only by a member whose session was opened without it."""
 
     @property
     def lag_ms(self) -> int:
@@ -77,6 +80,8 @@ class Candidate:
     """How many other slots it owns or is being handed."""
     last_owner: bool = False
     """It was the last owner of the slots in question."""
+    passed_over: bool = False
+    """It has recently given up a slot without having served (`Member.passed_over_ms`)."""
 
     @property
     def silent(self) -> bool:
@@ -185,6 +190,8 @@ def _score(
         )
     if report.lag_ms > SMALL_LAG_MS:
         facts.append(f"{report.lag_ms / 1000:.1f} s behind")
+    if candidate.passed_over:
+        facts.append("did not begin to serve when it last had a slot")
     if session.priority:
         facts.append(f"priority {session.priority}")
     if zone == 0 and last_zone and spec.zone_preference != ZonePreference.NONE:
@@ -193,6 +200,7 @@ def _score(
         silent,
         report.health,
         -report.progress if spec.by_progress else 0,
+        candidate.passed_over,
         replication is not None and replication.state == ReplicationState.STOPPED,
         _count_sooner(report, rivals, LARGE_LAG_MS),
         candidate.in_start_grace,

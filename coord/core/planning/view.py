@@ -7,7 +7,7 @@ from coord.core.cluster_time import WITHOUT_STEPS, Timeline
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
-from coord.core.state import Group, Session, State
+from coord.core.state import Group, Member, Session, State
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +51,7 @@ class View:
                 silent_ms=self.leases.silent_ms(session.handle),
                 in_start_grace=bool(grace_ms) and self._session_age_ms(session) < grace_ms,
                 awaiting_report=self._is_awaiting_report(group, session),
+                passed_over=self._is_passed_over(member),
             )
             for member in self.state.members.get(group.name, {}).values()
             if (session := self.state.sessions.get(member.session)) is not None
@@ -69,6 +70,10 @@ class View:
         if self.reported is None or session.handle in self.reported:
             return False
         return self.state.renewed[session.handle][0] == session.opened_index
+
+    def _is_passed_over(self, member: Member) -> bool:
+        period_ms = member.passed_over_ms
+        return bool(period_ms) and self.age_ms(member.passed_over_at_ms) < period_ms
 
     def _session_age_ms(self, session: Session) -> int:
         if session.handle in self.opened_ms:

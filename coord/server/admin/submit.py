@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from coord.core.commands import Command, Configure, EndWait, PutGroup
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex
-from coord.core.state import FAILSAFE_LEVEL, STOP_PROOF_LEVEL, State
+from coord.core.state import STOP_PROOF_LEVEL, GroupSpec, State, required_level
 from coord.errors import Conflict, error_from_name
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
@@ -43,8 +43,8 @@ class CommandSubmitter:
 
     async def submit(self, command: Command, call: AdminCall, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
-        if _uses_failsafe(command):
-            await self._require_level(FAILSAFE_LEVEL, "failsafe mode")
+        for spec in _specs(command):
+            await self._require_level(*required_level(spec))
         if isinstance(command, EndWait):
             await self._require_level(STOP_PROOF_LEVEL, "ending a wait")
         state = self._coordinator.state
@@ -71,9 +71,7 @@ class CommandSubmitter:
             )
 
 
-def _uses_failsafe(command: Command) -> bool:
+def _specs(command: Command) -> list[GroupSpec]:
     if isinstance(command, Configure):
-        return any(
-            group.spec.failsafe_ms or group.from_file.failsafe_ms for group in command.groups
-        )
-    return isinstance(command, PutGroup) and command.spec.failsafe_ms > 0
+        return [spec for group in command.groups for spec in (group.spec, group.from_file)]
+    return [command.spec] if isinstance(command, PutGroup) else []

@@ -1,4 +1,4 @@
-"""Switchover and manual failover: plan the command, submit it, and wait for the new owner.
+"""Switchover and manual failover: plan the command, submit it, and wait until the owner serves.
 
 Both run on the leader, because planning needs its leases and member reports. They raise NotLeader
 on other nodes. A retry with a known request id submits nothing and only waits for the result.
@@ -11,7 +11,7 @@ from typing import Final
 from coord.core.commands import Command, Transfer
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
-from coord.core.state import State
+from coord.core.state import Session, State
 from coord.errors import Conflict, CoordError, OutcomeUnknown, rejected_at
 from coord.node.interface import Coordinator
 
@@ -94,10 +94,10 @@ async def _submit_and_wait(
     request_id: str,
     timeout_ms: int,
 ) -> LogIndex:
-    """Submits `command` (None: already applied) and waits until the slot has a new owner.
+    """Submits `command` (None: already applied) and waits until a new owner serves.
 
-    Raises a plain CoordError if the command was applied but did not move the slot. That is not a
-    rejection, because the old owner may have been demoted in the meantime.
+    Raises a plain CoordError if the command was applied, but did not move the slot or the new owner
+    does not serve. That is not a rejection, because the old owner may have been demoted.
     """
     deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
     if command is None:
@@ -108,15 +108,28 @@ async def _submit_and_wait(
         raise rejected_at(outcome.index, outcome.error, outcome.message)
     if isinstance(command, Transfer) and not outcome.term:
         raise _not_moved(group, slot, "the slot or the successor changed before the grant")
-    changed = asyncio.Event()
+    changed, index, owner = asyncio.Event(), None, None
     unsubscribe = coordinator.subscribe(lambda _: changed.set())
     try:
         async with asyncio.timeout_at(deadline):
             while (index := _find_grant(coordinator.state, group, slot, outcome.index)) is None:
                 changed.clear()
                 await changed.wait()
-            return index
+            while (starting := _starting_owner(coordinator.state, group, slot, index)) is not None:
+                owner = starting
+                changed.clear()
+                await changed.wait()
+        _check_served(coordinator.state, group, slot, index, owner)
+        return index
     except TimeoutError:
+        if owner is not None:
+            raise CoordError(
+                f"'{owner.member}' has slot {slot} of '{group}', but does not serve after "
+                f"{timeout_ms} ms{_detail(owner)}; it is still starting: follow it with "
+                f"coordctl status",
+                group=group,
+                member=owner.member,
+            ) from None
         raise OutcomeUnknown(
             f"slot {slot} of '{group}' has no new owner after {timeout_ms} ms; the request is "
             f"still in effect: follow it with coordctl status",
@@ -147,6 +160,41 @@ def _find_grant(
         ):
             return transition.index
     raise _not_moved(group, slot, f"'{current.last_member}' owns it under term {current.term}")
+
+
+def _starting_owner(
+    state: State, group: GroupName, slot: SlotIndex, granted: LogIndex
+) -> Session | None:
+    """The slot's owner, while the grant at this log index is starting."""
+    owner = state.owner_of(group, slot)
+    return owner if owner and state.groups[group].slots[slot].starting == granted else None
+
+
+def _check_served(
+    state: State, group: GroupName, slot: SlotIndex, granted: LogIndex, owner: Session | None
+) -> None:
+    """Raises CoordError if the grant at this log index ended while it was starting. `owner` is the
+    new owner as it was last seen."""
+    if group not in state.groups:
+        raise _not_moved(group, slot, "the slot was deleted")
+    grant, *later = [one for one in state.history[group] if one.index >= granted]
+    ends = [one for one in later if any(move.slot == slot and move.old for move in one.moves)]
+    if not grant.unserved_ms or not ends:
+        return
+    member = next(move.old for move in ends[0].moves if move.slot == slot)
+    current = state.owner_of(group, slot)
+    now = f"'{current.member}' has it now" if current else "it has no owner now"
+    raise CoordError(
+        f"'{member}' was granted slot {slot} of '{group}', but lost it before it served"
+        f"{_detail(owner)}: {ends[0].evidence or ends[0].cause.name.lower()}; {now}; "
+        f"see: coordctl history {group}",
+        group=group,
+        member=member,
+    )
+
+
+def _detail(owner: Session | None) -> str:
+    return f" ({owner.not_serving})" if owner is not None and owner.not_serving else ""
 
 
 def _not_moved(group: GroupName, slot: SlotIndex, reason: str) -> CoordError:

@@ -18,13 +18,16 @@ def decode_report(beat: member_pb2.Beat) -> Report:
     """Most heartbeats carry no status. Those share one Report object."""
     has_progress = beat.HasField("progress")
     health = HEALTH.get(beat.health, 0)
-    if not (health or has_progress or beat.detail or beat.HasField("replication")):
+    has_serving = beat.not_serving or beat.reports_serving
+    if not (health or has_progress or has_serving or beat.detail or beat.HasField("replication")):
         return NO_REPORT
     return Report(
         health=health,
         detail=shorten(beat.detail),
         progress=beat.progress if has_progress else -1,
         replication=decode_replication(beat.replication),
+        not_serving=shorten(beat.not_serving),
+        reports_serving=beat.reports_serving,
     )
 
 

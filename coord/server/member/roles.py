@@ -103,6 +103,8 @@ class _OwnerIndex:
             if len(group.slots) <= LISTED_SLOTS_MAX
             else []
         )
+        for public in self.public_slots:  # Members are not told when these change.
+            public.state = public.state_detail = ""
 
 
 def release_to_proto(

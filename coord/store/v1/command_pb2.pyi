@@ -134,17 +134,31 @@ class Progress(_message.Message):
     progress: int
     def __init__(self, handle: _Optional[int] = ..., progress: _Optional[int] = ...) -> None: ...
 
+class Serving(_message.Message):
+    __slots__ = ("handle", "not_serving", "reports_serving", "at_ms")
+    HANDLE_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    handle: int
+    not_serving: str
+    reports_serving: bool
+    at_ms: int
+    def __init__(self, handle: _Optional[int] = ..., not_serving: _Optional[str] = ..., reports_serving: bool = ..., at_ms: _Optional[int] = ...) -> None: ...
+
 class Renew(_message.Message):
-    __slots__ = ("handles", "sequences", "taken", "progress")
+    __slots__ = ("handles", "sequences", "taken", "progress", "serving")
     HANDLES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    SERVING_FIELD_NUMBER: _ClassVar[int]
     handles: _containers.RepeatedScalarFieldContainer[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
     taken: _containers.RepeatedCompositeFieldContainer[Taken]
     progress: _containers.RepeatedCompositeFieldContainer[Progress]
-    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ...) -> None: ...
+    serving: _containers.RepeatedCompositeFieldContainer[Serving]
+    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ..., serving: _Optional[_Iterable[_Union[Serving, _Mapping]]] = ...) -> None: ...
 
 class Ending(_message.Message):
     __slots__ = ("handle", "cause", "renewed_index")

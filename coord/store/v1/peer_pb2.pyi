@@ -238,18 +238,22 @@ class Talk(_message.Message):
     def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ...) -> None: ...
 
 class Report(_message.Message):
-    __slots__ = ("health", "detail", "progress", "sequence", "replication")
+    __slots__ = ("health", "detail", "progress", "sequence", "replication", "not_serving", "reports_serving")
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     health: int
     detail: str
     progress: int
     sequence: int
     replication: Replication
-    def __init__(self, health: _Optional[int] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., sequence: _Optional[int] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ...) -> None: ...
+    not_serving: str
+    reports_serving: bool
+    def __init__(self, health: _Optional[int] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., sequence: _Optional[int] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., not_serving: _Optional[str] = ..., reports_serving: bool = ...) -> None: ...
 
 class Replication(_message.Message):
     __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")

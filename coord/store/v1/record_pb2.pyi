@@ -26,7 +26,7 @@ class Settings(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., epoch: _Optional[int] = ..., lease_default_ms: _Optional[int] = ..., lease_max_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., cluster_uid: _Optional[str] = ..., ancestors: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
-    __slots__ = ("slots", "lease_ms", "failover", "failback", "failback_hold_ms", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window_ms", "start_grace_ms", "hold_ms", "release_timeout_ms", "max_moves", "objective_ms", "drill_every_ms", "resume", "probe", "failsafe_ms")
+    __slots__ = ("slots", "lease_ms", "failover", "failback", "failback_hold_ms", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window_ms", "start_grace_ms", "hold_ms", "release_timeout_ms", "max_moves", "objective_ms", "drill_every_ms", "resume", "probe", "failsafe_ms", "serve_timeout_ms")
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     FAILOVER_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +46,7 @@ class GroupSpec(_message.Message):
     RESUME_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_MS_FIELD_NUMBER: _ClassVar[int]
+    SERVE_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     slots: int
     lease_ms: int
     failover: int
@@ -65,7 +66,8 @@ class GroupSpec(_message.Message):
     resume: bool
     probe: str
     failsafe_ms: int
-    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe_ms: _Optional[int] = ...) -> None: ...
+    serve_timeout_ms: int
+    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe_ms: _Optional[int] = ..., serve_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class ReleaseRequest(_message.Message):
     __slots__ = ("to", "cause", "reason", "actor", "asked_index", "asked_at_ms", "forced", "routers")
@@ -88,7 +90,7 @@ class ReleaseRequest(_message.Message):
     def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced")
+    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving")
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     LAST_MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -99,6 +101,8 @@ class Slot(_message.Message):
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     VACANT_REQUEST_FIELD_NUMBER: _ClassVar[int]
     FORCED_FIELD_NUMBER: _ClassVar[int]
+    STARTING_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     term: int
     owner: int
     last_member: str
@@ -109,7 +113,9 @@ class Slot(_message.Message):
     release: ReleaseRequest
     vacant_request: ReleaseRequest
     forced: bool
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ...) -> None: ...
+    starting: int
+    not_serving: bool
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -120,7 +126,7 @@ class Label(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
 
 class Session(_message.Message):
-    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock")
+    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock", "reports_serving", "not_serving", "not_serving_since_ms")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -143,6 +149,9 @@ class Session(_message.Message):
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
+    NOT_SERVING_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     handle: int
     id: bytes
     group: str
@@ -165,10 +174,13 @@ class Session(_message.Message):
     refused: str
     identity: str
     host_clock: str
-    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ...) -> None: ...
+    reports_serving: bool
+    not_serving: str
+    not_serving_since_ms: int
+    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ...) -> None: ...
 
 class Opening(_message.Message):
-    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock")
+    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving")
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -186,6 +198,7 @@ class Opening(_message.Message):
     RESUME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     group: str
     member: str
@@ -203,10 +216,11 @@ class Opening(_message.Message):
     resume: bytes
     identity: str
     host_clock: str
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ...) -> None: ...
+    reports_serving: bool
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing")
+    __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing", "passed_over_at_ms", "passed_over_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUED_FIELD_NUMBER: _ClassVar[int]
@@ -218,6 +232,8 @@ class Member(_message.Message):
     ENDED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     ENDED_CAUSE_FIELD_NUMBER: _ClassVar[int]
     REMOVING_FIELD_NUMBER: _ClassVar[int]
+    PASSED_OVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    PASSED_OVER_MS_FIELD_NUMBER: _ClassVar[int]
     id: str
     session: int
     queued: Opening
@@ -229,7 +245,9 @@ class Member(_message.Message):
     ended_at_ms: int
     ended_cause: int
     removing: bool
-    def __init__(self, id: _Optional[str] = ..., session: _Optional[int] = ..., queued: _Optional[_Union[Opening, _Mapping]] = ..., drained: _Optional[str] = ..., last_session: _Optional[bytes] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., ended_at_ms: _Optional[int] = ..., ended_cause: _Optional[int] = ..., removing: bool = ...) -> None: ...
+    passed_over_at_ms: int
+    passed_over_ms: int
+    def __init__(self, id: _Optional[str] = ..., session: _Optional[int] = ..., queued: _Optional[_Union[Opening, _Mapping]] = ..., drained: _Optional[str] = ..., last_session: _Optional[bytes] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., ended_at_ms: _Optional[int] = ..., ended_cause: _Optional[int] = ..., removing: bool = ..., passed_over_at_ms: _Optional[int] = ..., passed_over_ms: _Optional[int] = ...) -> None: ...
 
 class Pause(_message.Message):
     __slots__ = ("reason", "actor", "since_ms", "until_ms")
@@ -266,7 +284,7 @@ class Move(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old: _Optional[str] = ..., new: _Optional[str] = ...) -> None: ...
 
 class Transition(_message.Message):
-    __slots__ = ("index", "group", "at_ms", "cause", "moves", "move_count", "detect_ms", "decide_ms", "acknowledged_ms", "evidence", "actor", "verdicts")
+    __slots__ = ("index", "group", "at_ms", "cause", "moves", "move_count", "detect_ms", "decide_ms", "acknowledged_ms", "evidence", "actor", "verdicts", "starting", "unserved_ms")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -279,6 +297,8 @@ class Transition(_message.Message):
     EVIDENCE_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
+    STARTING_FIELD_NUMBER: _ClassVar[int]
+    UNSERVED_MS_FIELD_NUMBER: _ClassVar[int]
     index: int
     group: str
     at_ms: int
@@ -291,10 +311,12 @@ class Transition(_message.Message):
     evidence: str
     actor: str
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
-    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
+    starting: int
+    unserved_ms: int
+    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., starting: _Optional[int] = ..., unserved_ms: _Optional[int] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers")
+    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -309,6 +331,7 @@ class Group(_message.Message):
     FROM_FILE_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
+    SLOWEST_START_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -323,7 +346,8 @@ class Group(_message.Message):
     from_file: GroupSpec
     failsafe: Failsafe
     routers: _containers.RepeatedCompositeFieldContainer[Router]
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ...) -> None: ...
+    slowest_start_ms: int
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., slowest_start_ms: _Optional[int] = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol")
