@@ -60,6 +60,12 @@ class Interrupt:
 
 
 @dataclass(frozen=True, slots=True)
+class UpdateAddresses:
+    """Add or remove the virtual IPs, as `Supervisor.holding` says. Call `addresses_removed` after a
+    removal, and `addresses_checked` with each result."""
+
+
+@dataclass(frozen=True, slots=True)
 class Stopped:
     """No process works under the last grant any more, so the slot may move."""
 
@@ -93,6 +99,7 @@ Action: TypeAlias = (
     | Stop
     | ChangeRole
     | Interrupt
+    | UpdateAddresses
     | Stopped
     | StepDown
     | ReportHealth

@@ -9,6 +9,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor import Supervisor, SupervisorHandoff
+from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState
 
@@ -31,6 +32,10 @@ class AgentHandoff:
     """See `FailsafeState.to_json`. Only in failsafe mode."""
     replication: ReplicationState | None = None
     """Only for a database."""
+    pause: dict[str, str] | None = None
+    """See `Supervisor.tolerated_checks`. Only while the group is paused."""
+    virtual_ip: dict[str, Any] | None = None
+    """See `AddressPlan.to_json`."""
 
     def to_json(self) -> dict[str, Any]:
         fields = {
@@ -40,6 +45,8 @@ class AgentHandoff:
             "settings": self.settings,
             "failsafe": self.failsafe,
             "replication": None if self.replication is None else int(self.replication),
+            "pause": self.pause,
+            "virtual_ip": self.virtual_ip,
         }
         return {key: value for key, value in fields.items() if value is not None}
 
@@ -53,6 +60,8 @@ class AgentHandoff:
             settings=fields.get("settings"),
             failsafe=fields.get("failsafe"),
             replication=next((one for one in ReplicationState if one == replication), None),
+            pause=fields.get("pause"),
+            virtual_ip=fields.get("virtual_ip"),
         )
 
 
@@ -67,6 +76,7 @@ class HandoffWriter:
         supervisor: Supervisor,
         pending: PendingSettings,
         failsafe: FailsafeState,
+        addresses: AddressPlan,
         replication: Callable[[], Replication | None],
     ) -> None:
         """`stored` is what the guardian holds now."""
@@ -75,6 +85,7 @@ class HandoffWriter:
         self._supervisor = supervisor
         self._pending = pending
         self._failsafe = failsafe
+        self._addresses = addresses
         self._replication = replication
         self._session: SessionHandoff | None = None
 
@@ -96,6 +107,8 @@ class HandoffWriter:
                 settings=self._pending.to_json(),
                 failsafe=self._failsafe.to_json() if self._failsafe.enabled else None,
                 replication=replication.state if replication else None,
+                pause=self._supervisor.tolerated_checks() if self._supervisor.paused else None,
+                virtual_ip=self._addresses.to_json(promoted=program.working is not None),
             ).to_json()
         if state != self._stored:
             self._stored = state

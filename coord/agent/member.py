@@ -20,6 +20,7 @@ from coord.agent.actions import (
     StepDown,
     Stop,
     Stopped,
+    UpdateAddresses,
     WriteLog,
 )
 from coord.agent.config.member import MemberConfig
@@ -33,7 +34,9 @@ from coord.agent.polling import DriverPoller
 from coord.agent.process.guardian_client import GuardianClient, Handoff
 from coord.agent.program import ProgramRunner
 from coord.agent.settings import About, Run
-from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor
+from coord.agent.supervisor import ADDRESS_CHECK, CheckRule, Phase, Rules, Supervisor
+from coord.agent.virtual_ip.keeper import AddressKeeper
+from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
@@ -64,7 +67,10 @@ class ManagedMember:
         self._clock = clock
         self._handoff = handoff
         inherited = self._inherited = AgentHandoff.from_json(handoff.state) if handoff else None
-        supervisor = self._supervisor = Supervisor(_build_rules(settings, driver))
+        plan = AddressPlan.after(
+            inherited.virtual_ip if inherited else None, settings.virtual_ips, settings.hooks
+        )
+        supervisor = self._supervisor = Supervisor(_build_rules(settings, driver, plan))
         self._timer: DeadlineTimer | None = None
         self._state_changed = asyncio.Event()
         self._pending = PendingSettings(
@@ -79,6 +85,7 @@ class ManagedMember:
             supervisor=supervisor,
             pending=self._pending,
             failsafe=self._failsafe,
+            addresses=plan,
             replication=lambda: self._poller.replication(),
         )
         self._membership = GroupMembership(
@@ -96,6 +103,16 @@ class ManagedMember:
             on_update=lambda: self._poller.refresh_progress(),
             not_serving=self._not_serving,
         )
+        self._addresses = AddressKeeper(
+            plan,
+            processes,
+            supervisor=supervisor,
+            apply=self._apply,
+            clock=clock,
+            environment=lambda demoting: self._membership.role_context(
+                supervisor.active_grant, demoting=demoting
+            ).environment(),
+        )
         self._program = ProgramRunner(
             settings,
             driver,
@@ -105,6 +122,7 @@ class ManagedMember:
             clock=clock,
             membership=self._membership,
             pending=self._pending,
+            addresses=self._addresses,
         )
         self._poller: DriverPoller = DriverPoller(
             driver,
@@ -128,11 +146,13 @@ class ManagedMember:
             self._database.on_restart = self._restart
             self._database.on_change = self._membership.report_serving
         self._poller.start()
+        self._addresses.start()
         try:
             if await self._join(stop):
                 await self._serve(stop)
         finally:
             self._poller.close()
+            self._addresses.close()
             self._program.close()
             if self._timer is not None:
                 self._timer.cancel()
@@ -142,13 +162,13 @@ class ManagedMember:
         supervisor, member = self._supervisor, self._membership.member
         active, primary = supervisor.active_grant, self._membership.primary()
         leader = active is not None and member.term(active.slot) == active.term
-        problem = supervisor.problem or self._driver.problem
+        problem = supervisor.problem or supervisor.tolerated or self._driver.problem
         works = supervisor.serves(self._now()) and not (problem or self._not_serving())
         return MemberCondition(
             leader=leader,
             serving=leader and works,
             standby=active is None,
-            running=supervisor.phase == Phase.READY,
+            running=supervisor.phase == Phase.READY and not supervisor.tolerated,
             connected=self._membership.connected(),
             has_primary=primary is not None,
             problem=problem,
@@ -194,7 +214,9 @@ class ManagedMember:
             # The previous agent may have died before it learned that the program had started.
             saved = replace(saved, began=True)
         now = self._now()
-        self._supervisor.resume(now, saved, left_ms=handoff.until_ms - now, lease_ms=lease_ms)
+        self._supervisor.resume(
+            now, saved, left_ms=handoff.until_ms - now, lease_ms=lease_ms, pause=inherited.pause
+        )
         self._program.process = handoff.main
         if handoff.main is None:
             self._pending.program_started()
@@ -285,6 +307,8 @@ class ManagedMember:
                 self._program.change_role(change, grant)
             case Interrupt():
                 self._program.interrupt_role_change()
+            case UpdateAddresses():
+                self._addresses.wake()
             case Stopped():
                 self._membership.confirm_stopped()
             case StepDown(slot):
@@ -309,16 +333,19 @@ class ManagedMember:
             self._database.lease_tracker = tracker
 
 
-def _build_rules(settings: MemberConfig, driver: Driver) -> Rules:
+def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan) -> Rules:
     program = settings.program
+    checks = {
+        check.name: CheckRule(rise=check.rise, fall=check.fall, host=check.about == About.HOST)
+        for check in settings.checks
+    }
+    if not addresses.is_empty:
+        checks[ADDRESS_CHECK] = CheckRule(host=True)
     return Rules(
         always=program.run == Run.ALWAYS,
         role_changes=driver.role_changes,
         role_specific_start=driver.role_specific_start,
-        checks={
-            check.name: CheckRule(rise=check.rise, fall=check.fall, host=check.about == About.HOST)
-            for check in settings.checks
-        },
+        checks=checks,
         stop_timeout_ms=program.stop_timeout_ms,
         start_timeout_ms=program.start_timeout_ms,
         restarts=program.restarts,

@@ -230,6 +230,9 @@ class GroupMembership:
                 now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms, term_of=member.term
             )
         )
+        if (paused := self._tracker.paused) is not None and paused != self._supervisor.paused:
+            log.info("the group is %s", "paused" if paused else "no longer paused")
+            self._apply(self._supervisor.set_paused(now, paused))
         self._on_update()
 
     def _run_drill(self, kind: str, duration_ms: int, drill_id: str) -> None:

@@ -14,6 +14,7 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import error_message
+from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.errors import CoordError
@@ -39,6 +40,7 @@ class ProgramRunner:
         clock: Clock,
         membership: GroupMembership,
         pending: PendingSettings,
+        addresses: AddressKeeper,
     ) -> None:
         self._settings = settings
         self._driver = driver
@@ -48,6 +50,7 @@ class ProgramRunner:
         self._now = clock.member_ms
         self._membership = membership
         self._pending = pending
+        self._addresses = addresses
         self.process: GuardedProcess | None = None
         self.waiting = ""
         """Why the driver's last call has to be repeated."""
@@ -128,7 +131,9 @@ class ProgramRunner:
             self._cleanup_grant = active
             context = self._membership.role_context(active, demoting=True)
             self._processes.set_cleanup_command(
-                self._driver.cleanup_command(context) if active else (),
+                self._addresses.cleanup_command(self._driver.cleanup_command(context))
+                if active
+                else (),
                 context.environment(),
                 CLEANUP_TIMEOUT_MS,
             )

@@ -15,6 +15,7 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.virtual_ip.interface import Interface, missing_capabilities, why_unusable
 from coord.errors import CoordError
 from coord.system import SystemClock
 
@@ -55,7 +56,24 @@ def create_driver(settings: MemberConfig, processes: GuardianClient) -> Driver:
 
 
 async def run_preflight(member: MemberConfig) -> list[Finding]:
-    """Examines the member's database, if it has one. May block: for `coord-agent check` only."""
+    """Examines the member's virtual IPs and database. May block: for `coord-agent check` only."""
+    return [*await _examine_virtual_ips(member), *await _examine_database(member)]
+
+
+async def _examine_virtual_ips(member: MemberConfig) -> list[Finding]:
+    findings = []
+    for virtual in member.virtual_ips:
+        try:
+            fault = why_unusable(virtual, await Interface.read(virtual))
+        except CoordError as error:
+            fault = error.message
+        findings += [Finding(fault)] if fault else []
+    if member.virtual_ips and (missing := missing_capabilities()):
+        findings.append(Finding(f"if it runs like this command, {missing}", fatal=False))
+    return findings
+
+
+async def _examine_database(member: MemberConfig) -> list[Finding]:
     if member.database is None:
         return []
     try:

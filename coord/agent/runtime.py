@@ -21,6 +21,7 @@ from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
 from coord.agent.registry import create_driver, driver_class
+from coord.agent.settings import CheckKind
 from coord.agent.startup import missing_file_error
 from coord.agent.witness import registry
 from coord.agent.witness.exit_report import build_exit_report
@@ -53,6 +54,8 @@ def load_modules(config: AgentConfig) -> None:
     for member in config.members:
         if member.http:
             import coord.agent.http.server  # noqa: F401
+        if any(check.kind == CheckKind.HTTP for check in member.checks):
+            import aiohttp  # noqa: F401  Or the first start of the program would wait for it.
         if member.database is not None:
             driver_class(member.database)
 

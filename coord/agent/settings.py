@@ -3,6 +3,7 @@
 import signal
 from dataclasses import dataclass, field
 from enum import IntEnum
+from ipaddress import IPv4Interface, IPv6Interface
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -96,6 +97,8 @@ class Check:
     """HTTP: the expected status; 0 accepts any status below 400."""
     body: str = ""
     """HTTP: text that the response body must contain."""
+    ca: Path | None = None
+    """HTTP and gRPC: the file with the CA that verifies the server."""
     about: About = About.PROGRAM
     by_driver: bool = False
     """The database's driver logs in and runs a query."""
@@ -109,3 +112,14 @@ class Hooks:
     on_demote: tuple[str, ...] = ()
     on_standby: tuple[str, ...] = ()
     timeout_ms: int = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class VirtualIp:
+    """One address of [virtual_ip] in agent.toml."""
+
+    address: IPv4Interface | IPv6Interface
+    interface: str
+
+    def __str__(self) -> str:
+        return f"the virtual IP {self.address} on {self.interface}"

@@ -17,6 +17,9 @@ The rules:
    the restart budget is used up, it steps down at once instead of letting the lease expire. Waiting
    for the coordinator, and restarts that the driver requests, do not count.
 5. The slot moves only after every process that worked under it has stopped.
+6. While the group is paused, a failed check or a missed start timeout is only reported.
+7. Virtual IPs are added when the program is promoted, and removed after its work has stopped, so
+   that it can finish its requests. If the lease is running out, they are removed at once.
 
 After each event, `_reconcile` compares the desired state with the actual state and takes the next
 step. There are no per-event sequences that an unexpected event could interrupt.
@@ -39,6 +42,7 @@ from coord.agent.actions import (
     StepDown,
     Stop,
     Stopped,
+    UpdateAddresses,
     WriteLog,
 )
 from coord.interfaces import MemberMs
@@ -57,6 +61,9 @@ UNHEALTHY_MS = 1000
 restart delay."""
 CAUSES_LOGGED = 5
 """Per check and start. A cause may differ with every attempt, for example by a timestamp."""
+ADDRESS_CHECK = "virtual IP"
+"""The host check that `Rules.checks` has if the member has virtual IPs. Its name has a space, which
+those of agent.toml cannot."""
 
 
 class Phase(Enum):
@@ -134,6 +141,8 @@ class _CheckState:
     """Of the latest failure."""
     logged: set[str] = field(default_factory=set)
     """The causes that are in the log."""
+    tolerated: str = ""
+    """Why the check is unhealthy, if that had no consequence because of a pause."""
 
 
 class Supervisor:
@@ -152,7 +161,7 @@ class Supervisor:
         self._granted: Grant | None = None
         """The coordinator's current grant to this member."""
         self._until_ms = MemberMs(0)
-        self._lease_ms = 0
+        self.lease_ms = 0
         self._primary = ""
         self._joined = False
         self._offline = False
@@ -182,13 +191,26 @@ class Supervisor:
         self._health = {name: _CheckState() for name in rules.checks}
         self._restart_reason = ""
         """Why the program is being restarted; empty once it is ready again."""
+        self.paused = False
+        """As last reported by the coordinator."""
+        self._overdue = False
+        """The start timeout has passed during a pause."""
+        self._reported_failure = ""
+        self.holding: Grant | None = None
+        """The grant under which the virtual IPs belong on this host."""
+        self._confirmed: Grant | None = None
+        """The same, while the virtual IPs are known to be on this host."""
+        self._addresses_left = False
+        """A virtual IP may be on this host."""
+        self._address_fault = ""
+        """Why a virtual IP that should be on this host is not."""
 
     @property
     def role(self) -> str:
         """One of "primary" (serving), "standby" (ready for promotion) and "none"."""
         if self.active_grant is not None and self._serving:
             return "primary"
-        healthy = self._joined and not self.problem and not self._leaving
+        healthy = self._joined and not (self.problem or self.tolerated or self._leaving)
         return (
             "standby"
             if healthy and (self.phase == Phase.READY or not self.rules.always)
@@ -198,7 +220,9 @@ class Supervisor:
     def serves(self, now: MemberMs) -> bool:
         """Whether clients should be sent to the program as primary at this instant."""
         current = self._desired_grant(now) == self.active_grant and not self._releasing
-        return self.role == "primary" and current
+        return (
+            self.role == "primary" and current and not (self.tolerated or self._missing_address())
+        )
 
     @property
     def not_serving(self) -> str:
@@ -214,16 +238,36 @@ class Supervisor:
             return "the program is starting"
         if grant != self.active_grant or not self._serving:
             return "the program is being promoted"
-        return ""
+        return self._missing_address()
 
     @property
     def not_ready(self) -> str:
         """What has gone wrong with a program that is not ready, in either role; empty if nothing
         has."""
+        if fault := self.tolerated or self._address_fault:
+            return fault
         causes = self._pending_causes() if self.phase == Phase.STARTING else ""
         if self._restart_reason:
             return "; ".join(filter(None, (f"restarting: {self._restart_reason}", causes)))
         return f"the program is starting: {causes}" if causes else ""
+
+    @property
+    def keeps_grant(self) -> bool:
+        """Whether there is an active grant that is not being released."""
+        return self.active_grant is not None and not self._releasing
+
+    @property
+    def tolerated(self) -> str:
+        """The causes of `tolerated_checks`; empty if there are none."""
+        return "; ".join(self.tolerated_checks().values())
+
+    def tolerated_checks(self) -> dict[str, str]:
+        """The unhealthy checks that had no consequence because of a pause, each with its cause."""
+        return {name: check.tolerated for name, check in self._health.items() if check.tolerated}
+
+    def holds(self, now: MemberMs, grant: Grant) -> bool:
+        """Whether a virtual IP may be added under the grant at this instant."""
+        return self.holding == grant and now < self._stop_deadline_ms()
 
     def awaits(self, name: str) -> bool:
         """Whether a check has yet to reach its first result, so it should be repeated promptly."""
@@ -263,11 +307,20 @@ class Supervisor:
         )
 
     def resume(
-        self, now: MemberMs, handoff: SupervisorHandoff, *, left_ms: int, lease_ms: int
+        self,
+        now: MemberMs,
+        handoff: SupervisorHandoff,
+        *,
+        left_ms: int,
+        lease_ms: int,
+        pause: Mapping[str, str] | None = None,
     ) -> None:
         """Restores a previous agent's state. No action follows until the caller has passed on what
-        the member still owns: `promoted`, if it applies, and then `joined`."""
-        self._until_ms, self._lease_ms = now + left_ms, lease_ms
+        the member still owns: `promoted`, if it applies, and then `joined`.
+
+        `pause` is the previous `tolerated_checks` if the group was paused.
+        """
+        self._until_ms, self.lease_ms = now + left_ms, lease_ms
         self.active_grant = self._prepared = handoff.working
         self._demotion_due, self._failures = handoff.undemoted, handoff.failures
         if handoff.began:
@@ -276,6 +329,12 @@ class Supervisor:
             self._spawned, self._started_ms = True, now
         for name, rule in self.rules.checks.items():
             self._health[name].good = rule.host or handoff.ready
+            if cause := (pause or {}).get(name):
+                self._health[name] = _CheckState(failed=rule.fall, bad=True, tolerated=cause)
+        self.paused = pause is not None
+        if ADDRESS_CHECK in self._health and handoff.working:
+            self.holding = self._confirmed = handoff.working if self._serving else None
+            self._addresses_left = True
 
     # ---- events ----
 
@@ -320,7 +379,7 @@ class Supervisor:
         late acknowledgement renews the session but not a lost term, and comes before `demoted`."""
         if term_of and self._granted and term_of(self._granted.slot) != self._granted.term:
             self._granted = None
-        self._until_ms, self._lease_ms = now + left_ms, lease_ms
+        self._until_ms, self.lease_ms = now + left_ms, lease_ms
         deadline: list[Action] = (
             [SetKillDeadline(self._kill_deadline_ms())] if self.active_grant else []
         )
@@ -329,6 +388,12 @@ class Supervisor:
     def follow(self, now: MemberMs, primary: str) -> list[Action]:
         """`primary` is the other member that is primary; empty if there is none."""
         self._primary = primary
+        return self._reconcile(now)
+
+    def set_paused(self, now: MemberMs, paused: bool) -> list[Action]:
+        """After a pause, it takes one more failure of a check to have consequences: its last result
+        may be from before the end of the maintenance."""
+        self.paused = paused
         return self._reconcile(now)
 
     def started(self, now: MemberMs) -> list[Action]:
@@ -359,6 +424,10 @@ class Supervisor:
         if retry and not expected:
             self._retry_ms = now + RETRY_MS
         self.phase, self._serving, self._followed = Phase.DOWN, False, None
+        self._overdue = False
+        for name, rule in self.rules.checks.items():
+            if not rule.host:
+                self._health[name].tolerated, self._health[name].bad = "", False
         actions = (
             [] if expected or retry else self._handle_failure(now, f"the program ended: {result}")
         )
@@ -379,16 +448,26 @@ class Supervisor:
                 health.logged.add(detail)
                 actions = [WriteLog(f"check '{name}' does not pass yet: {detail}")]
         if health.passed >= rule.rise:
-            health.good, health.bad = True, False
+            if health.tolerated:
+                actions = [WriteLog(f"check '{name}' passes again")]
+            health.good, health.bad, health.tolerated = True, False, ""
             self._note_ready()
-        elif health.failed >= rule.fall and not health.bad:
+        elif health.failed >= rule.fall and (rule.host or self.phase == Phase.READY):
             reason = f"check '{name}' failed {rule.fall} times: {detail}"
-            if rule.host:
-                health.good, health.bad = False, True
-                actions = self._step_down(reason)
-            elif self.phase == Phase.READY:
-                actions = [*self._handle_failure(now, reason), *self._stop(reason)]
+            actions = self._handle_failed_check(now, name, reason)
         return actions + self._reconcile(now)
+
+    def addresses_checked(self, now: MemberMs, grant: Grant | None, fault: str) -> list[Action]:
+        """`fault` is why the virtual IPs are not on this host under `grant`, or without a grant,
+        why they could not be. It is empty if all is well."""
+        if grant is not None and grant == self.holding:
+            self._confirmed, self._address_fault = None if fault else grant, fault
+        return self.checked(now, ADDRESS_CHECK, not fault, fault)
+
+    def addresses_removed(self, now: MemberMs) -> list[Action]:
+        """No virtual IP is on this host."""
+        self._addresses_left = self.holding is not None
+        return self._reconcile(now)
 
     def role_change_finished(
         self, now: MemberMs, good: bool, detail: str = "", *, retry: bool = False
@@ -435,9 +514,14 @@ class Supervisor:
         causes = ((name, self._health[name].cause) for name in self._pending_checks())
         return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
 
+    def _missing_address(self) -> str:
+        if ADDRESS_CHECK not in self._health or self._confirmed == self.active_grant:
+            return ""
+        return self._address_fault or "the virtual IP is being added"
+
     def _note_ready(self) -> None:
         if self.phase == Phase.STARTING and not self._pending_checks():
-            self.phase, self._restart_reason = Phase.READY, ""
+            self.phase, self._restart_reason, self._overdue = Phase.READY, "", False
 
     def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.rules.start_timeout_ms
@@ -450,12 +534,12 @@ class Supervisor:
     @property
     def margin_ms(self) -> int:
         """From the kill deadline to the end of the lease."""
-        return max(MARGIN_MS, self._lease_ms // MARGIN_DIVISOR)
+        return max(MARGIN_MS, self.lease_ms // MARGIN_DIVISOR)
 
     @property
     def grace_ms(self) -> int:
         """From the stop request to the kill deadline."""
-        max_ms = self._lease_ms // 4 - self.margin_ms
+        max_ms = self.lease_ms // 4 - self.margin_ms
         return max(0, min(self.rules.stop_timeout_ms, max_ms))
 
     def stop_margin_ms(self) -> int:
@@ -478,18 +562,33 @@ class Supervisor:
             missing = ", ".join(self._pending_checks())
             reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
             reason = "; ".join(filter(None, (reason, self._pending_causes())))
-            actions += [*self._handle_failure(now, reason), *self._stop(reason)]
+            if not self.paused:
+                actions += [*self._handle_failure(now, reason), *self._stop(reason)]
+            elif not self._overdue:
+                self._overdue = True
+                actions.append(_log_tolerated(reason))
         # Each step makes one change. Needing more steps than this would be a bug.
         for _ in range(16):
             step = self._next_step(now)
             if not step:
                 break
             actions += step
-        return actions
+        return actions + self._report_tolerated()
+
+    def _report_tolerated(self) -> list[Action]:
+        """Keeps a switchover from choosing a standby whose check fails. A primary stays healthy, or
+        it would lose the slot at the end of the pause without an attempt to restart."""
+        failure = "" if self._granted or self.active_grant or self.problem else self.tolerated
+        changed, self._reported_failure = failure != self._reported_failure, failure
+        return [ReportHealth(not failure, failure)] if changed and not self.problem else []
 
     def _next_step(self, now: MemberMs) -> list[Action]:
         """The next step. Empty if the desired state is reached or a step is in progress."""
         desired = self._desired_grant(now)
+        if self.holding is not None and now >= self._stop_deadline_ms():
+            return self._hold_addresses(None)
+        if self.active_grant and not (self._joined or self._granted or self._revoked):
+            return []  # After `resume`, a check has finished before the grant is known.
         if self.change is not None:
             outdated = self.change == RoleChange.PROMOTE and (
                 desired != self.active_grant or self.phase != Phase.READY
@@ -530,6 +629,8 @@ class Supervisor:
         demoted_in_place = demoted_in_place and not self.rules.role_specific_start
         if self.phase != Phase.DOWN and not (self.rules.always and demoted_in_place):
             return self._stop("it is no longer primary")
+        if self._addresses_left:
+            return self._hold_addresses(None)
         self.active_grant = None
         self._releasing = False
         self._serving = False
@@ -564,6 +665,8 @@ class Supervisor:
                 self.change = RoleChange.PROMOTE
                 return [ChangeRole(RoleChange.PROMOTE, self.active_grant)]
             self._serving = True
+        if ADDRESS_CHECK in self._health and self.holding != self.active_grant:
+            return self._hold_addresses(self.active_grant)
         primary_changed = self._followed is None or (
             self._primary and self._primary != self._followed
         )
@@ -573,6 +676,13 @@ class Supervisor:
                 self.change = RoleChange.STANDBY
                 return [ChangeRole(RoleChange.STANDBY, None)]
         return []
+
+    def _hold_addresses(self, grant: Grant | None) -> list[Action]:
+        if grant == self.holding:
+            return []
+        self.holding, self._addresses_left = grant, True
+        self._confirmed, self._address_fault = None, ""
+        return [UpdateAddresses()]
 
     def _recovered(self, now: MemberMs) -> bool:
         """Whether the member may be promoted again. A program that always runs must first have been
@@ -588,6 +698,21 @@ class Supervisor:
         self.phase = Phase.STOPPING
         self._serving = False
         return [Stop(reason)]
+
+    def _handle_failed_check(self, now: MemberMs, name: str, reason: str) -> list[Action]:
+        """For each failure of an unhealthy check (rules 4 and 6)."""
+        health = self._health[name]
+        is_new = not health.bad
+        health.good, health.bad = False, True
+        if self.paused and is_new:
+            health.tolerated = reason
+            return [_log_tolerated(reason)]
+        if self.paused or not (is_new or health.tolerated):
+            return []
+        health.tolerated = ""
+        if self.rules.checks[name].host:
+            return self._step_down(reason)
+        return [*self._handle_failure(now, reason), *self._stop(reason)]
 
     def _handle_failure(self, now: MemberMs, reason: str) -> list[Action]:
         """Rule 4: restart in place, or step down."""
@@ -614,3 +739,7 @@ class Supervisor:
         if self._granted is not None:
             actions.append(StepDown(self._granted.slot))
         return actions
+
+
+def _log_tolerated(reason: str) -> Action:
+    return WriteLog(f"{reason}; nothing is done while the group is paused", is_error=True)

@@ -390,7 +390,9 @@ class SessionRunner:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
                 owned = {entry.slot: entry.term for entry in roles.owned}
                 view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
-                actions = tracker.roles(now, roles.session_id, roles.index, owned, view)
+                actions = tracker.roles(
+                    now, roles.session_id, roles.index, owned, view, roles.paused
+                )
                 if not self.closed:
                     self._failsafe.follow_roles()
                 self._run_actions(actions)

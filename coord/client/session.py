@@ -246,6 +246,8 @@ class LeaseTracker:
         self.release_timeout_ms = STOP_TIMEOUT_MS
         """How long work may take to stop before heartbeats cease, so that a stuck member does not
         keep the slot: the group's setting, as last reported."""
+        self.paused: bool | None = None
+        """Whether an operator has paused the group, as last reported. None: not reported yet."""
         self.wall_offset_ms: int | None = None
         """How far the wall clock is ahead of the member's. It only aligns heartbeats."""
         self.awaits_start = False
@@ -395,12 +397,13 @@ class LeaseTracker:
         index: int,
         owned: Mapping[int, int],
         failsafe: FailsafeView | None = None,
+        paused: bool = False,
     ) -> list[Action]:
         """The coordinator listed all slots that the session owns (slot -> term) at log `index`."""
         actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
-        self._index = index
+        self._index, self.paused = index, paused
         self.failsafe.update(session, failsafe, is_owner=bool(owned))
         self._offered, self._refused = {}, {}
         for slot, term in owned.items():

@@ -159,6 +159,7 @@ def _check_conflicts(tables: Sequence[Table], members: Sequence[MemberConfig]) -
     data: dict[Path, str] = {}
     groups: dict[str, str] = {}
     ports: dict[tuple[str, int], str] = {}
+    virtual_ips: dict[object, str] = {}
     for table, member in zip(tables, members, strict=True):
         identity = member.member
         if not member.program.command:
@@ -178,6 +179,9 @@ def _check_conflicts(tables: Sequence[Table], members: Sequence[MemberConfig]) -
             table.error("address", f"{member.database.data} is also the data directory of {other}")
         if member.http and (other := ports.setdefault(member.http, member.name)) != member.name:
             table.error("http", f"{other} already listens there; give each member its own port")
+        for ip in (virtual.address.ip for virtual in member.virtual_ips):
+            if (other := virtual_ips.setdefault(ip, member.name)) != member.name:
+                table.error("virtual_ip", f"{ip} is also the virtual IP of {other}")
         names.add(member.name)
         groups.setdefault(identity.group, member.name)
         addresses.setdefault(identity.address, member.name)

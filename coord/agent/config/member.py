@@ -6,13 +6,15 @@
 import os
 import shutil
 import signal
+import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
-from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run
+from coord.agent.config.virtual_ip import read_virtual_ips
+from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run, VirtualIp
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
@@ -35,6 +37,7 @@ class MemberConfig:
     """Set if the program is a database server with a built-in driver."""
     http: tuple[str, int] | None = None
     """Host and port of its endpoint for load balancers."""
+    virtual_ips: tuple[VirtualIp, ...] = ()
     shared: bool = False
     """The file uses [[member]], so the agent may have other members."""
 
@@ -73,7 +76,7 @@ def read_member(
         database = spec.read(section, address, directory)
         command = (kind,)  # A placeholder: the driver builds the real command.
     program = _read_program(sections.table("process"), command, default, is_database=bool(kind))
-    checks = _read_checks(sections)
+    checks = _read_checks(sections, directory)
     if database is not None and all(check.name != kind for check in checks):
         check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=3000, by_driver=True)
         checks = (*checks, check)
@@ -93,6 +96,7 @@ def read_member(
         socket=socket,
         database=database,
         http=_read_http(sections, has_program=bool(program.command)),
+        virtual_ips=read_virtual_ips(sections, hooks, has_program=bool(program.command)),
         shared=sections is table,
     )
 
@@ -220,17 +224,17 @@ _TARGETS: Final = {
 """The key that each kind of check requires."""
 
 
-def _read_checks(top: Table) -> tuple[Check, ...]:
+def _read_checks(top: Table, directory: Path) -> tuple[Check, ...]:
     checks: dict[str, Check] = {}
     for table in top.tables("check"):
-        check = _read_check(table)
+        check = _read_check(table, directory)
         if check.name in checks:
             table.error("name", f"there are two checks '{check.name}'; give each a different name")
         checks[check.name] = check
     return tuple(checks.values())
 
 
-def _read_check(table: Table) -> Check:
+def _read_check(table: Table, directory: Path) -> Check:
     if "kind" not in table:
         table.error("kind", "is missing", "one of: process, tcp, http, grpc, command, ping")
     kind = table.choice("kind", CheckKind.PROCESS)
@@ -261,10 +265,28 @@ def _read_check(table: Table) -> Check:
         fall=table.integer("fall", 3, least=1, most=1000),
         status=table.integer("status", 0, most=599) if kind == CheckKind.HTTP else 0,
         body=table.text("body") if kind == CheckKind.HTTP else "",
+        ca=_read_ca(table, directory) if kind in (CheckKind.HTTP, CheckKind.GRPC) else None,
         about=table.choice("about", default),
     )
+    if check.ca and kind == CheckKind.HTTP and target and target[0].startswith("http://"):
+        table.error("ca", "has no effect on an http:// URL", "use https://")
     table.finish()
     return check
+
+
+def _read_ca(table: Table, directory: Path) -> Path | None:
+    if not (name := table.text("ca")):
+        return None
+    path = directory / name
+    try:
+        ssl.create_default_context(cafile=path)
+    except FileNotFoundError:
+        table.missing_file("ca", f"{path} does not exist")
+    except ssl.SSLError:
+        table.error("ca", f"{path} holds no certificate in PEM format")
+    except OSError as error:
+        table.error("ca", f"cannot read {path}: {error.strerror}")
+    return path
 
 
 def _read_hooks(table: Table) -> Hooks:

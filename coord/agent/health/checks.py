@@ -1,6 +1,9 @@
 """Health checks: probe a program from outside, as its clients would."""
 
 import asyncio
+import math
+import os
+import ssl
 from collections.abc import Awaitable, Callable
 
 import grpc
@@ -16,6 +19,7 @@ PROMPT_FIRST_S, PROMPT_GROWTH, PROMPT_LAST_S = 0.01, 1.1, 0.05
 """The interval while a check's first result is awaited, so that the configured interval does not
 delay a start. It grows with each attempt."""
 BODY_MAX = 1 << 20
+"""An HTTP check reads this much of a response."""
 
 OnResult = Callable[[str, bool, str], object]
 
@@ -94,18 +98,15 @@ class Checks:
             case CheckKind.PROCESS:
                 return "the process is stopped" if _is_stopped(self._pid) else ""
             case CheckKind.TCP:
-                host, port = split_address(check.target[0])
-                _, writer = await asyncio.open_connection(host, port)
-                writer.close()
-                return ""
+                return await _check_tcp(check.target[0])
             case CheckKind.HTTP:
                 return await _check_http(check)
             case CheckKind.GRPC:
-                return await _check_grpc(check.target[0])
+                return await _check_grpc(check)
             case CheckKind.COMMAND:
                 result = await self._processes.call(check.target, {})
             case CheckKind.PING:
-                seconds = str(max(1, check.timeout_ms // 1000))
+                seconds = str(math.ceil(check.timeout_ms / 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
                 result = await self._processes.call((*_WITHOUT_OUTPUT, *ping), {})
         return "" if result.succeeded else result.text
@@ -115,18 +116,46 @@ def _is_stopped(pid: int) -> bool:
     return process_stat(pid).state in ("T", "t")
 
 
+async def _check_tcp(address: str) -> str:
+    try:
+        _, writer = await asyncio.open_connection(*split_address(address))
+    except ConnectionError as error:  # asyncio's own message omits the cause.
+        return f"cannot connect to {address}: {os.strerror(error.errno or 0)}"
+    # A local port without a listener connects to itself if the kernel picks it as the source.
+    is_echo = writer.get_extra_info("sockname") == writer.get_extra_info("peername")
+    writer.close()
+    return f"nothing listens at {address}" if is_echo else ""
+
+
 async def _check_http(check: Check) -> str:
     import aiohttp  # Takes a tenth of a second to import.
 
-    async with aiohttp.ClientSession() as http, http.get(check.target[0]) as response:
+    tls = ssl.create_default_context(cafile=check.ca) if check.ca else True
+    expects_redirect = 300 <= check.status < 400
+    async with (
+        aiohttp.ClientSession() as http,
+        http.get(check.target[0], ssl=tls, allow_redirects=not expects_redirect) as response,
+    ):
         if response.status >= 400 if not check.status else response.status != check.status:
             return f"status {response.status}"
-        body = await response.content.read(BODY_MAX) if check.body else b""
-        return "" if check.body.encode() in body else f"'{check.body}' is not in the response body"
+        body = bytearray()
+        while len(body) < BODY_MAX and (part := await response.content.read(BODY_MAX - len(body))):
+            body += part
+    if check.body.encode() in body:
+        return ""
+    where = f"the first {BODY_MAX >> 20} MiB of " if len(body) == BODY_MAX else ""
+    return f"'{check.body}' is not in {where}the response body"
 
 
-async def _check_grpc(address: str) -> str:
-    async with grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
+async def _check_grpc(check: Check) -> str:
+    # A shared connection would answer with its last error for as long as its backoff lasts.
+    options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    if check.ca:
+        credentials = grpc.ssl_channel_credentials(check.ca.read_bytes())
+        channel = grpc.aio.secure_channel(check.target[0], credentials, options)
+    else:
+        channel = grpc.aio.insecure_channel(check.target[0], options)
+    async with channel:
         try:
             response = await health_pb2_grpc.HealthStub(channel).Check(
                 health_pb2.HealthCheckRequest()

@@ -1,0 +1,210 @@
+"""Reads and changes the addresses of a network interface, with `ip` from iproute2.
+
+The agent adds an address with a limited lifetime and keeps renewing it, so the kernel removes it
+even if all of the agent's processes are killed. Its preferred lifetime is zero. That keeps the host
+from using an IPv6 address for its own connections, and tells the agent's addresses from others.
+"""
+
+import asyncio
+import json
+import logging
+import os
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass
+from ipaddress import IPv4Interface, IPv6Interface, ip_interface
+from pathlib import Path
+from typing import Final, Self
+
+from coord.agent.settings import VirtualIp
+from coord.errors import Unavailable
+
+log = logging.getLogger("coord.agent")
+
+TIMEOUT_S: Final = 5
+CAPABILITIES: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
+"""The bits of those that adding and announcing an address need."""
+SYSCTL: Final = Path("/proc/sys/net")
+RECORDS_VARIABLE: Final = "COORD_VIRTUAL_IPS"
+"""A directory in which `deploy/virtual-ip clear` finds the addresses to remove. systemd runs that
+when the service has stopped."""
+
+
+@dataclass(frozen=True, slots=True)
+class Assigned:
+    """An address that an interface has."""
+
+    address: IPv4Interface | IPv6Interface
+    leased: bool
+    """An agent has added it."""
+    usable: bool
+    """Duplicate address detection is neither running nor has it failed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Interface:
+    """The state of a virtual IP's interface."""
+
+    virtual: VirtualIp
+    up: bool
+    ethernet_address: str
+    """Empty if the interface has none, like a tunnel."""
+    has_neighbours: bool
+    """It uses ARP and neighbour discovery."""
+    addresses: tuple[Assigned, ...]
+
+    @classmethod
+    async def read(cls, virtual: VirtualIp) -> Self | None:
+        """None if there is no such interface. Raises Unavailable."""
+        try:
+            (link,) = json.loads(await run("ip", "-j", "address", "show", "dev", virtual.interface))
+        except Unavailable as error:
+            if "does not exist" in error.message:
+                return None
+            raise
+        addresses = tuple(
+            Assigned(
+                ip_interface(f"{entry['local']}/{entry['prefixlen']}"),
+                leased=entry.get("dynamic", False) and not entry["preferred_life_time"],
+                usable=not (entry.get("tentative") or entry.get("dadfailed")),
+            )
+            for entry in link["addr_info"]
+            if "local" in entry and entry["scope"] != "link"
+        )
+        ethernet_address = link["address"] if link.get("link_type") == "ether" else ""
+        flags = set(link["flags"])
+        has_neighbours = not flags & {"NOARP", "LOOPBACK"}
+        return cls(virtual, "LOWER_UP" in flags, ethernet_address, has_neighbours, addresses)
+
+    @property
+    def assigned(self) -> list[Assigned]:
+        """The virtual IP, with whichever prefix length it has here."""
+        return [one for one in self.addresses if one.address.ip == self.virtual.address.ip]
+
+    @property
+    def is_host_address(self) -> bool:
+        """Whether the virtual IP seems to be the host's own address, which must not be removed."""
+        address = self.virtual.address
+        others = (one.address for one in self.addresses if one.address.ip != address.ip)
+        is_alone = not any(other.version <= address.version for other in others)
+        return is_alone and any(not one.leased for one in self.assigned)
+
+
+def why_unusable(virtual: VirtualIp, interface: Interface | None) -> str:
+    """Why this host cannot serve at the address; empty if it can."""
+    name = virtual.interface
+    if interface is None:
+        return f"there is no interface {name} for {virtual.address}; `ip link` lists them"
+    if interface.is_host_address:
+        return (
+            f"{virtual.address.ip} is the only address of {name}, so it is taken for the host's "
+            f"own; choose an unused one, or remove it with `ip address del`"
+        )
+    if not interface.up:
+        return f"the interface {name} is down"
+    if virtual.address.version == 6 and read_sysctl(f"ipv6/conf/{name}/disable_ipv6") != "0":
+        return f"IPv6 is disabled on {name}"
+    return ""
+
+
+def missing_capabilities() -> str:
+    """Why this process may not manage addresses; empty if it may."""
+    status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
+    missing = [
+        name for name, bit in CAPABILITIES.items() if not int(status["CapEff"], 16) >> bit & 1
+    ]
+    if not missing:
+        return ""
+    return (
+        f"the agent lacks {' and '.join(missing)}; under systemd, link the drop-in virtual-ip.conf"
+    )
+
+
+async def add(virtual: VirtualIp, lifetime_s: int) -> None:
+    """Adds the address, or renews its lifetime. Raises Unavailable."""
+    if record := _record_path(virtual):
+        with suppress(OSError):
+            record.write_text(f"{virtual.address} {virtual.interface}\n")
+    # Duplicate address detection would take a second, and fail while a hung host has the address.
+    flags = ("nodad",) if virtual.address.version == 6 else ()
+    lifetimes = ("valid_lft", str(lifetime_s), "preferred_lft", "0")
+    await run(*_command("replace", virtual), *lifetimes, *flags)
+
+
+async def remove(virtual: VirtualIp) -> None:
+    """Succeeds if the address is already gone. Raises Unavailable."""
+    try:
+        await run(*removal_command(virtual))
+    except Unavailable:
+        interface = await Interface.read(virtual)
+        if interface and any(one.address == virtual.address for one in interface.assigned):
+            raise
+    if record := _record_path(virtual):
+        with suppress(OSError):
+            record.unlink()
+
+
+def removal_command(virtual: VirtualIp) -> tuple[str, ...]:
+    return _command("del", virtual)
+
+
+def protect_secondaries(virtual: VirtualIp) -> None:
+    """By default, the kernel deletes all IPv4 addresses of a subnet along with the oldest one. That
+    is the virtual IP if the host's own address has been added again since."""
+    paths = [f"ipv4/conf/{name}/promote_secondaries" for name in (virtual.interface, "all")]
+    if virtual.address.version == 6 or "1" in map(read_sysctl, paths):
+        return
+    try:
+        (SYSCTL / paths[0]).write_text("1")
+    except OSError as error:
+        log.warning(
+            "removing %s may remove other addresses of its subnet: cannot set "
+            "net.ipv4.conf.all.promote_secondaries to 1 (%s)",
+            *(virtual.address, error.strerror),
+        )
+
+
+def find_program(name: str) -> str | None:
+    """Also looks where Debian keeps `ip`, which an ordinary user's PATH lacks."""
+    return shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
+
+
+async def run(program: str, *arguments: str) -> str:
+    """Returns the output. Raises Unavailable with the program's message."""
+    pipe, command = asyncio.subprocess.PIPE, " ".join((program, *arguments))
+    try:
+        process = await asyncio.create_subprocess_exec(
+            find_program(program) or program, *arguments, stdout=pipe, stderr=pipe
+        )
+    except OSError as error:
+        raise Unavailable(f"{command}: {error.strerror}") from None
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            output, errors = await process.communicate()
+    except TimeoutError:
+        raise Unavailable(f"{command}: did not finish within {TIMEOUT_S} s") from None
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                process.kill()
+    if process.returncode:
+        cause = errors.decode(errors="replace").strip() or f"exit code {process.returncode}"
+        raise Unavailable(f"{command}: {cause}")
+    return output.decode(errors="replace")
+
+
+def _command(verb: str, virtual: VirtualIp) -> tuple[str, ...]:
+    program = find_program("ip") or "ip"
+    return (program, "address", verb, str(virtual.address), "dev", virtual.interface)
+
+
+def read_sysctl(path: str) -> str:
+    """Empty if there is no such setting."""
+    with suppress(OSError):
+        return (SYSCTL / path).read_text().strip()
+    return ""
+
+
+def _record_path(virtual: VirtualIp) -> Path | None:
+    directory = os.environ.get(RECORDS_VARIABLE)
+    return Path(directory, f"{virtual.address.ip}@{virtual.interface}") if directory else None

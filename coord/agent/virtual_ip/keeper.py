@@ -1,0 +1,194 @@
+"""Keeps a member's virtual IPs on its host while the supervisor wants them there, and off it at all
+other times."""
+
+import asyncio
+import logging
+import math
+import shlex
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from coord.agent.actions import Apply, Grant
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import VirtualIp
+from coord.agent.supervisor import Supervisor
+from coord.agent.virtual_ip import interface as host
+from coord.agent.virtual_ip.announce import announce
+from coord.agent.virtual_ip.interface import Interface
+from coord.agent.virtual_ip.plan import AddressPlan, Command, moves_address
+from coord.errors import Unavailable
+from coord.interfaces import Clock
+from coord.system.fatal_errors import mark_essential
+
+log = logging.getLogger("coord.agent")
+
+INTERVAL_S: Final = 1
+LIFETIME_SLACK_S: Final = 2
+"""An address outlasts the lease by this much, so that it cannot expire during a reload."""
+FIRST_ANNOUNCEMENTS: Final = 5
+"""One per interval, in case a packet is lost or a switch is still learning."""
+ANNOUNCE_EVERY: Final = 10
+"""Intervals between the later ones. They correct neighbours that a hung host has answered."""
+
+
+class AddressKeeper:
+    """Compares the host with the plan once per interval, and at once when the supervisor's wish
+    changes. One task makes all changes, so a removal never overtakes an addition."""
+
+    def __init__(
+        self,
+        plan: AddressPlan,
+        processes: GuardianClient,
+        *,
+        supervisor: Supervisor,
+        apply: Apply,
+        clock: Clock,
+        environment: Callable[[bool], Mapping[str, str]],
+    ) -> None:
+        """`environment` returns that of on_demote if it is passed True, else that of on_promote."""
+        self._plan = plan
+        self._processes = processes
+        self._supervisor = supervisor
+        self._apply = apply
+        self._now = clock.member_ms
+        self._environment = environment
+        self._changed = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+        self._announcing: dict[VirtualIp, asyncio.Task[None]] = {}
+        self._rounds: Counter[VirtualIp] = Counter()
+        """For how many intervals each address has been in service."""
+        self._cleared: set[VirtualIp] = set()
+        """Known not to be here on this member's behalf."""
+
+    def start(self) -> None:
+        if not self._plan.is_empty:
+            self._task = asyncio.create_task(self._run())
+            mark_essential(self._task)
+
+    def wake(self) -> None:
+        """`Supervisor.holding` has changed."""
+        self._changed.set()
+
+    def close(self) -> None:
+        for task in (self._task, *self._announcing.values()):
+            if task is not None:
+                task.cancel()
+
+    def cleanup_command(self, demote: Command) -> Command:
+        """What the guardian runs if the agent cannot demote the host. `demote` is the driver's
+        command. A guardian takes only one, so several are joined by a shell."""
+        plan = self._plan
+        removals = (host.removal_command(virtual) for virtual in (*plan.configured, *plan.former))
+        lines = [f"{shlex.join(removal)} 2>/dev/null" for removal in removals]
+        lines += map(shlex.join, plan.former_hooks)
+        return ("sh", "-c", "; ".join([*lines, 'exec "$@"']), "sh", *demote) if lines else demote
+
+    async def _run(self) -> None:
+        supervisor = self._supervisor
+        while True:
+            self._changed.clear()
+            grant = supervisor.holding
+            try:
+                fault = await self._reconcile(grant)
+            except Unavailable as error:
+                fault = error.message
+            else:
+                if grant is None:
+                    self._apply(supervisor.addresses_removed(self._now()))
+            self._apply(supervisor.addresses_checked(self._now(), grant, fault))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(INTERVAL_S):
+                    await self._changed.wait()
+
+    async def _reconcile(self, grant: Grant | None) -> str:
+        """Returns why the host cannot serve at an address. Raises Unavailable if a change fails."""
+        plan = self._plan
+        for virtual in list(plan.former):
+            await self._drop(virtual, await Interface.read(virtual))
+            plan.former.remove(virtual)
+        await self._run_changed_hooks(grant)
+        faults = [host.missing_capabilities()] if plan.configured else []
+        for virtual in plan.configured:
+            interface = await Interface.read(virtual)
+            faults.append(fault := host.why_unusable(virtual, interface))
+            # An address can be on one host only, so in a group with more slots it follows slot 0.
+            if grant is None or grant.slot != 0:
+                await self._drop(virtual, interface)
+            elif interface is None or fault or faults[0]:
+                self._rounds[virtual] = 0
+            elif self._supervisor.holds(self._now(), grant):
+                await self._hold(virtual, interface)
+        return next(filter(None, faults), "")
+
+    async def _hold(self, virtual: VirtualIp, interface: Interface) -> None:
+        self._cleared.discard(virtual)
+        good = [one for one in interface.assigned if one.address == virtual.address and one.usable]
+        if not good:
+            again = " again: something has removed it" if self._rounds[virtual] else ""
+            log.log(logging.WARNING if again else logging.INFO, "adding %s%s", virtual, again)
+            self._rounds[virtual] = 0
+        if not self._rounds[virtual]:
+            host.protect_secondaries(virtual)
+        for other in interface.assigned:
+            if other not in good:
+                await host.remove(replace(virtual, address=other.address))
+        lease_s = math.ceil(self._supervisor.lease_ms / 1000)
+        await host.add(virtual, lease_s + INTERVAL_S + LIFETIME_SLACK_S)
+        rounds = self._rounds[virtual]
+        self._rounds[virtual] += 1
+        if rounds < FIRST_ANNOUNCEMENTS or rounds % ANNOUNCE_EVERY == 0:
+            self._stop_announcing(virtual)
+            self._announcing[virtual] = asyncio.create_task(_announce(interface, warn=not rounds))
+
+    async def _drop(self, virtual: VirtualIp, interface: Interface | None) -> None:
+        self._stop_announcing(virtual)
+        self._rounds[virtual] = 0
+        if interface is not None and not interface.is_host_address:
+            for one in interface.assigned:
+                # A lease that appears later is that of another agent on this host.
+                if not (one.leased and virtual in self._cleared):
+                    log.info("removing %s", virtual)
+                    host.protect_secondaries(virtual)
+                    await host.remove(replace(virtual, address=one.address))
+        self._cleared.add(virtual)
+
+    def _stop_announcing(self, virtual: VirtualIp) -> None:
+        if task := self._announcing.pop(virtual, None):
+            task.cancel()
+
+    async def _run_changed_hooks(self, grant: Grant | None) -> None:
+        """See `plan`."""
+        plan = self._plan
+        for hook in list(plan.former_hooks):
+            if moves_address(hook) or (grant is None and not self._supervisor.keeps_grant):
+                if failure := await self._run_hook(hook, demoting=True):
+                    log.error("the on_demote from before the reload failed: %s", failure)
+                plan.former_hooks.remove(hook)
+        is_due = plan.promote_again and grant is not None
+        if is_due and (failure := await self._run_hook(plan.hooks.on_promote, demoting=False)):
+            raise Unavailable(f"on_promote failed: {failure}")
+        plan.promote_again = False
+
+    async def _run_hook(self, hook: Command, *, demoting: bool) -> str:
+        """Returns why it failed, or an empty string."""
+        log.info("the hooks have changed: running %s", shlex.join(hook))
+        spared = demoting and not self._supervisor.keeps_grant
+        try:
+            async with asyncio.timeout(self._plan.hooks.timeout_ms / 1000):
+                result = await self._processes.call(
+                    hook, self._environment(demoting), spared=spared
+                )
+        except TimeoutError:
+            return f"did not finish within {self._plan.hooks.timeout_ms} ms and was killed"
+        return "" if result.succeeded else result.text
+
+
+async def _announce(interface: Interface, *, warn: bool) -> None:
+    try:
+        await announce(interface)
+    except Unavailable as error:
+        if warn:
+            log.warning("clients may notice the move of %s late: %s", interface.virtual, error)
