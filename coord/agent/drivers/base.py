@@ -130,6 +130,12 @@ class DatabaseDriver(Driver):
         """The member's current session id."""
         return self.lease_tracker.session if self.lease_tracker else None
 
+    def set_not_serving(self, reason: str) -> None:
+        if reason != self.not_serving:
+            self.not_serving = reason
+            if self.on_change is not None:
+                self.on_change()
+
     def request_restart(self, reason: str) -> None:
         """Asks the supervisor to restart the server, without using the restart budget."""
         if self.on_restart is not None:

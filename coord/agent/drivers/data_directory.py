@@ -17,7 +17,6 @@ from typing import TypeVar
 
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
-from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.agent.drivers.storage.layout import (
     MYSQL,
     POSTGRES,
@@ -39,7 +38,6 @@ __all__ = [
     "POSTGRES",
     "DataDirectory",
     "DataDirectoryLock",
-    "check_disk_space",
     "is_empty",
     "run_tool",
 ]
@@ -252,18 +250,6 @@ class DataDirectoryLock:
             ) from None
         pid = abs(pid)  # PostgreSQL negates it in single-user mode.
         return pid if may_work_in(pid, owner, self._data) else 0
-
-
-def check_disk_space(data: Path) -> str:
-    """The problem to report if the disk is full, or an empty string. A server with a full disk
-    still answers queries, so no health check would notice."""
-    try:
-        disk = os.statvfs(data)
-    except OSError:
-        return ""
-    if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN:
-        return f"its disk is full: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
-    return ""
 
 
 async def run_tool(

@@ -11,6 +11,9 @@ from coord.config.tables import Table
 from coord.net.addresses import split_host_port
 
 KEEP_REPLACED: Final = 3
+NO_SYNCHRONOUS_STANDBY: Final = (
+    'commits wait for a standby, as synchronous = "strict" requires, and none is connected'
+)
 
 
 class SynchronousMode(IntEnum):

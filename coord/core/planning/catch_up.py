@@ -31,13 +31,14 @@ def why_behind(
         unknown = since_ms is not None and group.data and successor.awaiting_report
         return "it has not reported its lag yet" if unknown else ""
     if unfit := why_unfit(group, successor.report):
-        return unfit
-    if replication.lag_ms is None:
-        return ""
-    if replication.lag_ms > SMALL_LAG_MS:
+        # The slot of an older agent counts as serving even while its server is down.
+        primary = view.reports.get(group.slots[slot].owner, NO_REPORT).replication
+        return "" if primary and primary.state is not ReplicationState.PRIMARY else unfit
+    lag_ms = successor.report.lag_ms
+    if lag_ms > SMALL_LAG_MS:
         detail = f" ({replication.detail})" if replication.detail else ""
-        return f"it is {replication.lag_ms / 1000:.1f} s behind the primary{detail}"
-    applied_ms = view.leases.now_ms - successor.silent_ms - MEASURING_MS - replication.lag_ms
+        return f"it is {lag_ms / 1000:.1f} s behind the primary{detail}"
+    applied_ms = view.leases.now_ms - successor.silent_ms - MEASURING_MS - lag_ms
     if since_ms is not None and applied_ms < since_ms:
         return "it has not reported its current lag yet"
     return ""
@@ -50,5 +51,4 @@ def _is_served(view: View, group: Group, index: SlotIndex) -> bool:
         return False
     owner, report = view.state.sessions[slot.owner], view.reports.get(slot.owner, NO_REPORT)
     silent = Candidate(session=owner, silent_ms=view.leases.silent_ms(slot.owner)).silent
-    writable = report.replication is None or report.replication.state is ReplicationState.PRIMARY
-    return writable and not silent and report.health != FAILED
+    return not silent and report.health != FAILED

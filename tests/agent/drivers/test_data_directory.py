@@ -16,7 +16,6 @@ from coord.agent.drivers.data_directory import (
     POSTGRES,
     DataDirectory,
     DataDirectoryLock,
-    check_disk_space,
 )
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.drivers.storage import files
@@ -357,10 +356,3 @@ def test_a_data_directory_is_refused_if_another_agent_or_server_uses_it(tmp_path
     first.acquire()
     with pytest.raises(StorageError, match="another agent manages"):
         DataDirectoryLock(data, pid_file.name).acquire()
-
-
-def test_a_full_disk_is_reported(tmp_path: Path) -> None:
-    assert check_disk_space(tmp_path) == ""
-    # /proc has no blocks at all.
-    assert check_disk_space(Path("/proc")).startswith("its disk is full")
-    assert check_disk_space(tmp_path / "missing") == ""

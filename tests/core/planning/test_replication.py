@@ -10,6 +10,7 @@ from coord.core.state import Failback
 from coord.errors import Conflict
 
 STOPPED = Replication(state=ReplicationState.STOPPED)
+DISCONNECTED = Replication(state=ReplicationState.DISCONNECTED)
 STREAMING = Replication(state=ReplicationState.STREAMING)
 
 
@@ -106,10 +107,12 @@ def test_a_switchover_needs_a_report_that_is_newer_than_the_request(cluster):
 
 
 @pytest.mark.parametrize(
-    "standby", [streaming(25_000), Replication(state=ReplicationState.DISCONNECTED)]
-)
-@pytest.mark.parametrize(
-    "primary", [{"health": 2}, {"replication": Replication(state=ReplicationState.STARTING)}]
+    ("standby", "primary"),
+    [
+        (streaming(25_000), {"health": 2}),
+        (DISCONNECTED, {"health": 2}),
+        (DISCONNECTED, {"replication": Replication(state=ReplicationState.STARTING)}),
+    ],
 )
 def test_only_a_primary_that_serves_holds_up_a_switchover(pair, standby, primary):
     pair.report("b", replication=standby)

@@ -33,6 +33,7 @@ class Context:
         control: ReplicationControl,
         clock: Clock,
         restart: Callable[[str], None],
+        set_not_serving: Callable[[str], None],
         session: Callable[[], bytes | None] = lambda: None,
     ) -> None:
         self.group = identity.group
@@ -43,6 +44,7 @@ class Context:
         self.settings = control.server.settings
         self.now = clock.node_ms
         self.restart = restart
+        self.set_not_serving = set_not_serving
         self.group_record = GroupRecord(identity, clock, session)
         self.tracker = LineageTracker(
             identity, self.group_record, clock, self.settings, Acks.ANY, self._read_peer

@@ -61,6 +61,10 @@ class ReplicationControl(ABC):
         StorageError if it cannot be."""
 
     @abstractmethod
+    async def end_delay(self) -> None:
+        """Remove a configured delay, and keep the relay log."""
+
+    @abstractmethod
     async def begin_term(self, term: int) -> None:
         """Write what a new primary's binary log must have before its standbys connect."""
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
-from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
+from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
@@ -28,6 +28,7 @@ from coord.agent.drivers.mysql.standby import StandbyMonitor
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
 from coord.core.replication import Replication, ReplicationState
@@ -51,7 +52,9 @@ class SemisyncDriver(DatabaseDriver):
         self, identity: Identity, control: ReplicationControl, hooks: HookDriver, clock: Clock
     ) -> None:
         """`hooks` run after the server has taken its role."""
-        self._context = Context(identity, control, clock, self._restart, self.session)
+        self._context = Context(
+            identity, control, clock, self._restart, self.set_not_serving, self.session
+        )
         self._control = control
         self._server = control.server
         self._hooks = hooks
@@ -65,7 +68,7 @@ class SemisyncDriver(DatabaseDriver):
         self._fallback_status: Replication | None = Replication(state=ReplicationState.STARTING)
         self._progress: int | None = None
         self._granted_term = 0
-        self._disk_full = ""
+        self._volumes = Volumes(self._server.directories, clock)
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
         """The server restarts on existing data, which may be behind the rest of the group."""
         if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
@@ -80,19 +83,17 @@ class SemisyncDriver(DatabaseDriver):
     @property
     def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
-        return self._disk_full or self._context.objection or unchecked
+        return self._volumes.problem or self._context.objection or unchecked
 
     # ---- before the server starts ----
 
     async def prepare(self, role_context: RoleContext) -> None:
         self._stop_tasks()
+        self.set_not_serving("")
         self._lock.acquire()
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
-        while True:
-            self._disk_full = check_disk_space(self._server.data)
-            if not self._disk_full:
-                break
+        while await asyncio.to_thread(self._volumes.test):  # noqa: ASYNC110
             await asyncio.sleep(MONITOR_S)
         if role_context.term:
             self._cold_start = False
@@ -177,7 +178,10 @@ class SemisyncDriver(DatabaseDriver):
             raise Unavailable("its copy of the data is incomplete")
         unblocking = asyncio.create_task(release_locks(self._server))
         try:
-            await catch_up(self._context, role_context.term)
+            try:
+                await catch_up(self._context, role_context.term)
+            finally:
+                self.set_not_serving("")
             self._context.set_objection("")
             self._stop_tasks()  # A running monitoring cycle would enforce a standby's settings.
             self._role = primary = PrimaryMonitor(self._context, role_context)
@@ -200,7 +204,7 @@ class SemisyncDriver(DatabaseDriver):
         if not isinstance(role, PrimaryMonitor):
             return
         self._role = role  # It may stay writable for a moment without being fenced.
-        if self._disk_full and self._server.settings.synchronous_mode != SynchronousMode.OFF:
+        if self._volumes.problem and self._server.settings.synchronous_mode != SynchronousMode.OFF:
             # A server that waits for disk space cannot shut down.
             self._server.signal(signal.SIGKILL)
             return
@@ -229,7 +233,6 @@ class SemisyncDriver(DatabaseDriver):
     async def _monitor(self) -> None:
         """Uses only the local server, so that no outage elsewhere delays fencing."""
         control = self._control
-        self._disk_full = check_disk_space(self._server.data)
         try:
             self._state = state = await control.read()
         except Unavailable:
@@ -238,6 +241,8 @@ class SemisyncDriver(DatabaseDriver):
         finally:
             self._fallback_status = Replication(state=ReplicationState.STARTING)
         self._progress = (state.history or state.applied).progress
+        if isinstance(self._role, StandbyMonitor):
+            self._role.measure_lag(state)
         if state.writable and not isinstance(self._role, PrimaryMonitor):
             log.error("the server is writable but not primary; making it read-only")
             await self._fence()

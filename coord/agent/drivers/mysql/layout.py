@@ -1,5 +1,6 @@
 """Where a server keeps its logs and tablespaces, and the settings that its files reveal."""
 
+import os
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
@@ -22,6 +23,7 @@ DIRECTORIES: Final = {
     "aria-log-dir-path": ("aria_log.*", "aria_log_control"),
 }
 """Options that move files out of the data directory, and the names of those files."""
+TABLE_FILES: Final = (".ibd", ".frm", ".sdi")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,21 @@ def log_index(data: Path, options: Options, log: str) -> Path:
     if named := options.get(f"{log}-index"):
         return data / (named if Path(named).suffix else f"{named}.index")
     return Path(f"{log_base(data, options, log)}.index")
+
+
+def written_directories(data: Path, options: Options) -> Iterator[Path]:
+    """Yield the directories that commits write to, some more than once."""
+    yield from locations(data, options)
+    yield from (data / name for name in options.get("innodb-directories", "").split(";"))
+    for child in filter(Path.is_dir, data.glob("*")):
+        # A schema can be a mount point or a link, but so can a directory of certificates.
+        with suppress(OSError):
+            names = os.listdir(child)
+            if child.name.startswith("#innodb") or any(n.endswith(TABLE_FILES) for n in names):
+                yield child
+            for name in names:
+                if name.endswith(".isl"):  # Where MariaDB notes a table's DATA DIRECTORY.
+                    yield (data / os.fsdecode((child / name).read_bytes().strip())).parent
 
 
 def locations(data: Path, options: Options) -> dict[Path, list[str]]:

@@ -160,6 +160,16 @@ class MariadbControl(ReplicationControl):
             await self._seek(rest.file, rest.offset, "START SLAVE SQL_THREAD")
             await self.wait_applied(History.mariadb(rest.last))
 
+    async def end_delay(self) -> None:
+        await self.execute("STOP SLAVE")
+        (status,) = await self.server.query("SHOW SLAVE STATUS")
+        # Any CHANGE MASTER that names no position in the relay log deletes it.
+        await self.execute(
+            "CHANGE MASTER TO MASTER_DELAY = 0, MASTER_USE_GTID = no, "
+            f"RELAY_LOG_FILE = {quoted(status['Relay_Log_File'])}, "
+            f"RELAY_LOG_POS = {int(status['Relay_Log_Pos'])}"
+        )
+
     async def _seek(self, file: str, offset: int, *then: str) -> None:
         clauses = f"RELAY_LOG_FILE = {quoted(file)}, RELAY_LOG_POS = {offset}"
         await self.execute(f"CHANGE MASTER TO MASTER_USE_GTID = no, {clauses}", *then)

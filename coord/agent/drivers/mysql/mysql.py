@@ -124,6 +124,13 @@ class MysqlControl(ReplicationControl):
             "START REPLICA",
         )
 
+    async def end_delay(self) -> None:
+        await self.execute(
+            "START REPLICA IO_THREAD",  # The relay log is kept only while one thread runs.
+            "STOP REPLICA SQL_THREAD",
+            "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0",
+        )
+
     async def start_applier(self) -> ServerState:
         try:
             await self.execute("START REPLICA SQL_THREAD")

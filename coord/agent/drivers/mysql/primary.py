@@ -21,7 +21,7 @@ from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.settings import NO_SYNCHRONOUS_STANDBY, SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -205,6 +205,8 @@ class PrimaryMonitor:
             wanted["read_only"] = 0
         await control.enforce(wanted)
         own = await control.read()
+        blocked = self._synchronous_mode == SynchronousMode.STRICT and not own.clients
+        self._context.set_not_serving(NO_SYNCHRONOUS_STANDBY if blocked else "")
         if own.replica:
             log.warning("the primary was set to replicate from %s; undoing", own.replica.source)
             await control.detach()

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import re
 from contextlib import suppress
 from typing import Final, NoReturn
 
@@ -11,11 +10,13 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.server import Server
+from coord.agent.drivers.mysql.state import LOCK_WAIT
 from coord.errors import StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
 
-LOCK_CHECK_S: Final = 1.0
+LOCK_CHECK_S: Final = 0.25
+ROW_LOCK_WAITS: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'"
 INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
 
@@ -41,6 +42,7 @@ async def catch_up(context: Context, term: int) -> None:
         if source in failed:
             _refuse(context, f"{decision.reason}, but {failed[source]}; {_remedy(context)}")
         log.info("fetching missing transactions: %s", decision.reason)
+        context.set_not_serving(f"it is fetching transactions from {source}")
         try:
             await context.control.fetch(
                 tracker.addresses[source], tracker.peers[source] or History()
@@ -51,33 +53,41 @@ async def catch_up(context: Context, term: int) -> None:
 
 
 async def release_locks(server: Server) -> None:
-    """Run during a promotion. A client's table lock, such as a backup's, would delay it
+    """Run during a promotion. A client's lock, such as a backup's, would delay it
     indefinitely. The server does not report a lock's holder, so all clients are disconnected."""
     previously_blocked: set[int] = set()
+    previous_row_waits = False
     while True:
         await asyncio.sleep(LOCK_CHECK_S)
         try:
-            (sessions,) = await server.query_each("SHOW PROCESSLIST")
+            sessions, (counter,) = await server.query_each("SHOW PROCESSLIST", ROW_LOCK_WAITS)
         except Unavailable:
             continue
         blocked = {
             one["Id"]
             for one in sessions
             if one["User"] in (*INTERNAL_USERS, server.settings.role)
-            and re.fullmatch("Waiting for .* lock", one["State"] or "")
+            and LOCK_WAIT.fullmatch(one["State"] or "")
         }
-        if blocked & previously_blocked:
+        row_waits = int(counter["Value"]) > 0
+        if blocked & previously_blocked or (row_waits and previous_row_waits):
             log.warning("a lock blocks the promotion; disconnecting clients")
             for one in sessions:
                 replication = one["User"] in INTERNAL_USERS or "Binlog" in one["Command"]
                 if not replication and one["Id"] not in blocked:
                     with suppress(Unavailable):  # It may have disconnected.
                         await server.query(f"KILL {one['Id']}")
-        previously_blocked = blocked
+        previously_blocked, previous_row_waits = blocked, row_waits
 
 
 async def _apply_relay_log(context: Context, term: int) -> History:
+    state = await context.control.read()
+    if state.history is None or not state.applied.contains(state.history):
+        context.set_not_serving("it is applying the transactions that it has received")
     try:
+        if state.replica and state.replica.delayed:
+            log.warning("ending the replication delay for the promotion")
+            await context.control.end_delay()
         return (await context.control.drain()).applied
     except StorageError as error:
         group_state = await context.group_record.read()

@@ -11,7 +11,7 @@ from coord.agent.drivers.data_directory import MYSQL, DataDirectory
 from coord.agent.drivers.mysql.accounts import replication_credentials
 from coord.agent.drivers.mysql.configuration import NAME, NEVER_MS, PID_FILE, Configuration
 from coord.agent.drivers.mysql.connections import QUERY_TIMEOUT_S, Connections, Row
-from coord.agent.drivers.mysql.layout import log_index
+from coord.agent.drivers.mysql.layout import log_index, written_directories
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
 from coord.agent.drivers.mysql.reload import Reloader
@@ -87,6 +87,12 @@ class Server:
     def relay_log_index(self) -> Path:
         with self._file_errors():
             return log_index(self.data, self._reloader.applied().options, "relay-log")
+
+    def directories(self) -> Iterator[Path]:
+        """Yield the directories that the server writes to, or will once it is started."""
+        yield self.data
+        with suppress(OSError, ValueError):
+            yield from written_directories(self.data, self._configuration.effective())
 
     async def create(self) -> str:
         """Stage a new database and return its name."""

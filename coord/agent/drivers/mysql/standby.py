@@ -17,6 +17,7 @@ from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
 from coord.agent.drivers.mysql.server import EMPTY
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
+from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
@@ -49,6 +50,10 @@ class StandbyMonitor:
         """The term in which replication was last started."""
         self._listed = False
         self._lag: int | None = None
+        self._source_progress = 0
+        """The primary's position when `_lag` was computed."""
+        self._replay_lag = ReplayLag()
+        self._lag_ms: int | None = None
         self._joining_until = NodeMs(0)
         self._retry_at = NodeMs(0)
         self._retried = False
@@ -72,6 +77,21 @@ class StandbyMonitor:
     def _joining(self) -> bool:
         return not self.following.is_set() and self._context.now() < self._joining_until
 
+    def measure_lag(self, own: ServerState) -> None:
+        target = (own.history or own.applied).progress
+        if self._lag is not None:
+            target = max(target, self._source_progress)
+        estimate_ms = (own.replica.lag_ms or 0) if own.replica else 0
+        behind_ms = self._replay_lag.measure(
+            self._context.now(), own.applied.progress, target, estimate_ms=estimate_ms
+        )
+        # Without a primary to compare with, having applied everything does not make it current.
+        self._lag_ms = None if self._lag is None and not behind_ms else behind_ms
+
+    def _compare_progress(self, own: ServerState, source: Source) -> None:
+        self._source_progress = source.state.applied.progress
+        self._lag = max(0, self._source_progress - own.applied.progress)
+
     def replication(self, own: ServerState) -> Replication:
         replica, source = own.replica, self._source
         state, detail = ReplicationState.STREAMING, ""
@@ -87,13 +107,15 @@ class StandbyMonitor:
             detail = f"it replicates from {replica.source}, which is not the primary"
         elif self._joining() and not self._listed:
             state, detail = ReplicationState.STARTING, "it is joining the primary"
+        elif self._lag_ms and replica.blocked:
+            detail = "a lock on this standby blocks replay; see SHOW PROCESSLIST"
         streaming = state is ReplicationState.STREAMING
         waited_for = streaming and own.ack_active and self._listed
         return Replication(
             state=state,
             sync=SyncMode.SYNC if waited_for else SyncMode.ASYNC,
             lag=self._lag,
-            lag_ms=replica.lag_ms if replica and streaming else None,
+            lag_ms=self._lag_ms,
             detail=detail,
         )
 
@@ -130,7 +152,7 @@ class StandbyMonitor:
             context.set_objection(objection or await context.tracker.objection(history))
             return
         self._source, self._waiting = source, ""
-        self._lag = max(0, source.state.applied.progress - own.applied.progress)
+        self._compare_progress(own, source)
         self._listed = not group_state.promotable or context.member in group_state.promotable
         if server.directory.reinit_requested():
             self._reclone(
@@ -168,7 +190,7 @@ class StandbyMonitor:
         if not source.state.writable:
             self._lag = None
             return
-        self._lag = max(0, source.state.applied.progress - own.applied.progress)
+        self._compare_progress(own, source)
         # Anything but reconnecting to the same primary in the same term needs the group's record.
         same = own.replica is not None and own.replica.source == primary.address
         if same and failsafe.promised and not self._term and not context.server.marked(EMPTY):

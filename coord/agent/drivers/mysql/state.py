@@ -1,5 +1,6 @@
 """The replication state of a MariaDB or MySQL server, in one form for both."""
 
+import re
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -11,6 +12,8 @@ SOURCE_ERRORS: Final = (1236, 13114)
 """The source cannot send its binary log. The cause is only in the text; most are temporary."""
 PURGED: Final = ("purged required binary logs", "Could not find GTID state requested")
 UNKNOWN_GTID: Final = ("is not in the master's binlog", "on the master is missing the GTID")
+LOCK_WAIT: Final = re.compile("Waiting for (.* lock|table flush)")
+"""The states of a thread that waits for another session, except for a row lock."""
 FILTERS: Final = (
     *tuple(
         f"Replicate_{verb}_{kind}"
@@ -88,6 +91,10 @@ class ReplicaStatus:
     @property
     def delayed(self) -> bool:
         return bool(self.row["SQL_Delay"])
+
+    @property
+    def blocked(self) -> bool:
+        return bool(LOCK_WAIT.fullmatch(self._get("Replica_SQL_Running_State") or ""))
 
     @property
     def lag_ms(self) -> int | None:

@@ -20,7 +20,7 @@ from typing import Final
 from coord.agent.actions import RoleChange
 from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
-from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
+from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
@@ -32,6 +32,7 @@ from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
 from coord.agent.drivers.postgres.primary import PrimaryMonitor
+from coord.agent.drivers.postgres.promotion import await_promotion
 from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
 from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server
 from coord.agent.drivers.postgres.session import SqlSession
@@ -40,6 +41,7 @@ from coord.agent.drivers.postgres.standby import StandbyMonitor
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import ControlFile
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
@@ -53,9 +55,8 @@ OFFLINE_S: Final = 2.0
 """How long a member with data waits for the coordinator, or a former primary for a successor or a
 new term, before its server starts read-only."""
 SOURCE_TIMEOUT_S: Final = 10.0
-STALLED_S: Final = 60.0
-"""The limit for the checkpoint before a demotion, and for a promotion without progress."""
-PROMOTION_POLL_S: Final = 0.01
+CHECKPOINT_S: Final = 60.0
+"""The limit for the checkpoint before a demotion."""
 CHECKPOINT_RECORD_BYTES: Final = 120
 """The least space that a shutdown checkpoint takes in the WAL."""
 
@@ -84,8 +85,15 @@ class PostgresDriver(DatabaseDriver):
             identity, self._group_record, clock, settings, Acks.ALL, self._read_peer
         )
         self._context = Context(
-            identity, server, self._group_record, self._lineage, clock, self.request_restart
+            identity,
+            server,
+            self._group_record,
+            self._lineage,
+            clock,
+            self.request_restart,
+            self.set_not_serving,
         )
+        self._volumes = Volumes(server.directories, clock)
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
         self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
@@ -114,7 +122,7 @@ class PostgresDriver(DatabaseDriver):
         stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         problem = self._problem or running or self._health.problem
-        return problem or check_disk_space(self._server.data) or unchecked
+        return problem or self._volumes.problem or unchecked
 
     async def check(self) -> str:
         return await self._health.run()
@@ -144,6 +152,7 @@ class PostgresDriver(DatabaseDriver):
 
     async def prepare(self, role_context: RoleContext) -> None:
         self._stop_resuming()
+        self.set_not_serving("")
         # A primary that was stopped cleanly is compared under its next term, before it starts.
         recovers = self._server.is_standby or self._server.marked(PID_FILE)
         self._must_compare = (
@@ -365,16 +374,13 @@ class PostgresDriver(DatabaseDriver):
         server = self._server
         if not isinstance(self._monitor, PrimaryMonitor):
             return
-        if (
-            check_disk_space(server.data)
-            and server.settings.synchronous_mode != SynchronousMode.OFF
-        ):
+        if self._volumes.problem and server.settings.synchronous_mode != SynchronousMode.OFF:
             # There is no space for a checkpoint, and the standbys have every acknowledged commit.
             server.signal(signal.SIGQUIT)
             return
         # While clients are still served, so that the shutdown checkpoint has little to write.
         with suppress(TimeoutError):
-            async with asyncio.timeout(STALLED_S):
+            async with asyncio.timeout(CHECKPOINT_S):
                 await self._monitor.checkpoint()
 
     async def _open(self, role_context: RoleContext) -> None:
@@ -402,7 +408,7 @@ class PostgresDriver(DatabaseDriver):
                 await primary.apply_settings()
                 await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
-            await self._await_promotion()
+            await await_promotion(self._server, self.set_not_serving)
         for mark in (REWIND, CLONE):
             await self._context.write(partial(self._server.mark, mark, on=False))
         self._cloner.directory.cancel_reinit()
@@ -450,22 +456,6 @@ class PostgresDriver(DatabaseDriver):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is PromotionStep.PROMOTE else decision.reason
-
-    async def _await_promotion(self) -> None:
-        """Replay of the remaining WAL may take any time, as long as it advances."""
-        query = "SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text"
-        last, loop = None, asyncio.get_running_loop()
-        try:
-            async with asyncio.timeout(STALLED_S) as limit:
-                while (row := (await self._server.query(query))[0])[0]:
-                    if row != last:
-                        last = row
-                        limit.reschedule(loop.time() + STALLED_S)
-                    await asyncio.sleep(PROMOTION_POLL_S)
-        except TimeoutError:
-            raise Unavailable(
-                f"the promotion made no progress for {STALLED_S:g} s; see the server log"
-            ) from None
 
 
 @contextmanager

@@ -33,6 +33,7 @@ class Context:
     lineage: LineageTracker
     clock: Clock
     restart: Callable[[str], None]
+    set_not_serving: Callable[[str], None]
     _writer: ThreadPoolExecutor = field(default_factory=lambda: ThreadPoolExecutor(1))
 
     async def write(self, change: Callable[[], None]) -> None:

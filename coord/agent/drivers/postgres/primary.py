@@ -16,13 +16,17 @@ from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
-from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.settings import NO_SYNCHRONOUS_STANDBY, SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
+from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 
 SLOTS_CYCLE_S: Final = 1.0
+FAST_CYCLE_S: Final = 0.05
+FAST_MS: Final = 10_000
+"""For this long after the start, cycles are short while commits wait for a missing standby."""
 WAL_PAGE: Final = 8192
 STANDBYS: Final = """
 SELECT application_name, (flush_lsn - '0/0')::bigint, sync_state
@@ -49,6 +53,7 @@ class PrimaryMonitor(Monitor):
         self._sessions.append(self._session)
         self._settings = verify.SettingsReader(context.server, self._session)
         self._accepts_writes = False
+        self._fast_until_ms = NodeMs(0)
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
 
@@ -117,6 +122,8 @@ class PrimaryMonitor(Monitor):
         self._accepts_writes = True
         self._warn("defaults", await verify.check_commit_defaults(self._server))
         self._report(await read_state(self._session))
+        self._report_commits([name for name, *_ in await self._session.query(STANDBYS)])
+        self._fast_until_ms = self._context.clock.node_ms() + FAST_MS
         self._repeat("manage synchronous standbys", self._cycle)
         self._repeat("maintain replication slots", self._maintain_slots)
         if promoted:  # pg_rewind reads the new timeline from pg_control.
@@ -128,7 +135,7 @@ class PrimaryMonitor(Monitor):
             await session.query("CHECKPOINT")
         session.close()
 
-    async def _cycle(self) -> None:
+    async def _cycle(self) -> float | None:
         sync = self._sync
         names = {slot_of(one): one for one in (*self._members, *sync.promotable, *sync.awaited)}
         found = [row for row in await self._session.query(STANDBYS) if row[0] in names]
@@ -138,10 +145,12 @@ class PrimaryMonitor(Monitor):
         if state.in_recovery:
             self.problem = "the primary's server is in recovery"
             self._context.restart(self.problem)
-            return
+            return None
         self._report(state)
         # "potential": another connection with a listed name acknowledges in its place.
         sync.bypassed([names[name] for name, _, mode in found if mode == "potential"])
+        connected = [name for name, _, _ in found]
+        self._report_commits(connected)  # The next steps may have to wait for the coordinator.
         await self._verify()
         try:
             await self._update_lists(state.applied_lsn, streaming)
@@ -154,8 +163,19 @@ class PrimaryMonitor(Monitor):
             raise
         self._warn("settings", "")
         await self._server.query(WAKE_COMMITS)
+        blocked = self._report_commits(connected)
         self._warn("defaults", await verify.check_commit_defaults(self._server))
         await self._record(state, streaming)
+        missing = blocked or not streaming.keys() >= set(sync.awaited)
+        fast = missing and self._context.clock.node_ms() < self._fast_until_ms
+        return FAST_CYCLE_S if fast else None
+
+    def _report_commits(self, connected: list[str]) -> bool:
+        """Returns whether commits wait without a limit. Only `strict` lets them."""
+        strict = self._synchronous_mode == SynchronousMode.STRICT
+        blocked = strict and not any(slot_of(one) in connected for one in self._sync.awaited)
+        self._context.set_not_serving(NO_SYNCHRONOUS_STANDBY if blocked else "")
+        return blocked
 
     async def _verify(self) -> None:
         sync, settings = self._sync, await self._read_settings()

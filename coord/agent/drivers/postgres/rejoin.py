@@ -6,6 +6,7 @@ import re
 import struct
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from coord.agent.drivers import lineage
@@ -14,6 +15,7 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.clone import Cloner
+from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
 from coord.agent.drivers.postgres.session import SqlSession
@@ -123,12 +125,24 @@ async def repair(context: Context, cloner: Cloner, control: ControlFile, source:
         log_missing=not diverged,
     )
     reason = f"its timeline {timeline} is not the primary's" if diverged else decision.reason
-    if decision.action is PromotionStep.REWIND:
+    if decision.action is PromotionStep.REWIND and _handed_over(server, control, source):
+        context.lineage.reset()
+        await context.write(partial(server.mark, "standby.signal"))
+    elif decision.action is PromotionStep.REWIND:
         log.info("rewinding to the data of %s", source.address)
         context.lineage.reset()
         await cloner.rewind(source.address, expendable=decision.expendable)
     elif decision.action is PromotionStep.RECLONE:
         await clone(context, cloner, source, reason, expendable=decision.expendable)
+
+
+def _handed_over(server: Server, control: ControlFile, source: Source) -> bool:
+    """Whether the source has replayed this former primary's shutdown checkpoint, which is its last
+    record. Commits may be waiting for this copy, and pg_rewind would find nothing to do."""
+    if not control.clean or server.marked(REWIND) or not server.marked(MANAGED_CONF):
+        return False
+    own = stored_history(server, control.timeline, control.checkpoint + 1)
+    return bool(own) and source.state.knows_ancestry and source.state.applied.contains(own)
 
 
 async def clone(

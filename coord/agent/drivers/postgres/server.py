@@ -34,6 +34,11 @@ FIRST: Final = "coord.first"
 """Exists until `first_sql` has run in a new database."""
 REWIND, CLONE = "coord.rewind", "coord.clone"
 """Exists when the data must be rewound, or cloned, before they can follow the primary."""
+DIRECTORIES: Final = (
+    *("pg_wal", "global", "base", "base/[0-9]*", "pg_tblspc/*"),
+    *("pg_xact", "pg_subtrans", "pg_multixact", "pg_commit_ts", "pg_twophase"),
+)
+"""What commits write to. Each can be a mount point, or a link to another volume."""
 NO_STANDBY: Final = "coord_nobody"
 """A standby name that no server uses. Commits that wait for it block until the agent changes it."""
 
@@ -95,6 +100,9 @@ class Server:
         self._upstream_offered_tls = False
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._connection_lock = asyncio.Lock()
+
+    def directories(self) -> list[Path]:
+        return [self.data, *(path for name in DIRECTORIES for path in self.data.glob(name))]
 
     # ---- state files ----
 

@@ -14,7 +14,8 @@ from coord.agent.drivers.postgres.health import RecoveryProgress
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
 from coord.agent.drivers.postgres.session import SqlSession
-from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
+from coord.agent.drivers.postgres.state import CONFLICTS, ServerState, read_final_state, read_state
+from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
@@ -39,7 +40,7 @@ SLOT_SYNC: Final = "coord.slotsync"
 hot_standby_feedback would let the primary vacuum rows that the synchronized slots need."""
 
 SENDER: Final = """
-SELECT sync_state = 'sync', (extract(epoch FROM replay_lag) * 1000)::bigint
+SELECT sync_state = 'sync'
 FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = %s"""
 WAL_REMOVED: Final = """
 SELECT min(right(name, 16) COLLATE "C") > right(pg_walfile_name(%s::pg_lsn), 16)
@@ -52,7 +53,6 @@ class Upstream:
 
     state: ServerState
     synchronous: bool
-    lag_ms: int | None
     at_ms: NodeMs
 
 
@@ -84,6 +84,7 @@ class StandbyMonitor(Monitor):
         self._starved_at: int | None = None
         self._applied: int | None = None
         self._advanced_ms: NodeMs | None = None
+        self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
         self._recovered_ms = context.clock.node_ms()
@@ -193,11 +194,18 @@ class StandbyMonitor(Monitor):
             self._advanced_ms = now
         self._applied, self.progress = own.applied_lsn, own.stored_lsn
         state, detail = self._classify(own, now)
-        sync, lag, lag_ms = SyncMode.UNKNOWN, None, None
+        sync, lag, target = SyncMode.UNKNOWN, None, own.stored_lsn
         if upstream and now - upstream.at_ms <= RECENT_MS:
             sync = SyncMode.SYNC if upstream.synchronous else SyncMode.ASYNC
-            lag = max(upstream.state.applied_lsn, own.stored_lsn) - own.applied_lsn
-            lag_ms = upstream.lag_ms if lag else 0
+            target = max(upstream.state.applied_lsn, target)
+            lag = target - own.applied_lsn
+        # The WAL may end inside a record, which replay cannot pass.
+        applied = own.stored_lsn if own.waits_for_wal else own.applied_lsn
+        behind_ms = self._lag.measure(now, applied, target, estimate_ms=own.last_commit_ms)
+        # Without a primary to compare with, having applied everything does not make it current.
+        lag_ms = None if lag is None and not behind_ms else behind_ms
+        if behind_ms and not detail and own.wait_event in CONFLICTS:
+            detail = "a query on this standby blocks replay; see pg_stat_activity"
         self.replication = Replication(
             state=state, sync=sync, timeline=own.timeline, lag=lag, lag_ms=lag_ms, detail=detail
         )
@@ -294,8 +302,7 @@ class StandbyMonitor(Monitor):
             return None
         if state.in_recovery:
             return None
-        synchronous, lag_ms = sender[0] if sender else (False, None)
-        return Upstream(state, synchronous, lag_ms, self._context.clock.node_ms())
+        return Upstream(state, sender == [(True,)], self._context.clock.node_ms())
 
     async def _find_objection(self, group_state: GroupState) -> str:
         context = self._context

@@ -10,6 +10,11 @@ from coord.agent.drivers.postgres.session import SqlSession
 
 REPLAY_POLL_S: Final = 0.02
 REPLAY_STALLED_POLLS: Final = 50
+CONFLICTS: Final = (
+    *("RecoveryConflictSnapshot", "RecoveryConflictTablespace"),
+    *("BufferPin", "BufferCleanup", "relation"),
+)
+"""The wait events of a startup process that a query on the standby blocks."""
 
 # A standby's timeline is that of its newest segment: pg_control trails until the next restartpoint.
 # It is read after the positions, because History tolerates only a timeline that is too new.
@@ -22,7 +27,8 @@ SELECT pg_is_in_recovery(),
     EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
     coalesce((SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'), ''),
     current_setting('restore_command') <> '',
-    (pg_stat_file('{REWIND}', true)).size IS NOT NULL"""
+    (pg_stat_file('{REWIND}', true)).size IS NOT NULL,
+    coalesce(extract(epoch FROM now() - pg_last_xact_replay_timestamp()) * 1000, 0)::bigint"""
 TIMELINE: Final = """
 WITH newest AS MATERIALIZED (SELECT left(CASE WHEN pg_is_in_recovery()
     THEN (SELECT max(name COLLATE "C") FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$')
@@ -48,6 +54,8 @@ class ServerState:
     """Of the startup process, which replays WAL."""
     has_archive: bool
     needs_rewind: bool
+    last_commit_ms: int
+    """The age of the last commit that was replayed."""
     timeline: int
     history_file: str
 
