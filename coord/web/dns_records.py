@@ -28,8 +28,8 @@ from dns.rdata import Rdata
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SOA, SRV, A, RdataType
 
-from coord.core.availability import is_served
 from coord.core.ids import GroupName
+from coord.core.serving import owner_serves
 from coord.core.state import Group, Session, State
 from coord.net.addresses import split_host_port
 from coord.node.freshness import measure_freshness
@@ -162,7 +162,7 @@ def _find_group(state: State, name: str) -> Group | None:
 
 
 def _primaries(state: State, group: Group) -> Iterator[Session]:
-    serving = {slot.owner for slot in group.slots if is_served(slot)}
+    serving = {slot.owner for slot in group.slots if owner_serves(slot)}
     return (state.sessions[owner] for owner in serving if owner in state.sessions)
 
 

@@ -1,20 +1,20 @@
 """Health probes for load balancers and supervisors: 200 or 503, to GET, HEAD and OPTIONS.
 
 HAProxy and cloud load balancers find the primary by probing `/primary/GROUP/MEMBER` for each
-member. It passes only for an owner that serves, which includes one that is draining.
+member. It passes only for an owner that serves, which includes one that is draining: a load
+balancer would otherwise close the connections on which it is finishing requests.
 
-The responses are routing hints and can be out of date; for safety, check terms where the
-write happens (`coord.fencing`). A node without a quorum cannot know the current roles, so it
-returns 503 for everything but `/healthz`.
+The responses are routing hints and can be out of date; for safety, check terms where the write
+happens (`coord.fencing`). A node without a quorum cannot know the current roles, so it returns 503
+for everything but `/healthz`.
 """
 
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from coord.core.availability import is_served
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
-from coord.core.serving import slot_state
+from coord.core.serving import owner_serves, slot_state
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.freshness import measure_freshness
@@ -122,7 +122,7 @@ class Probes:
 
 def _require_serving(group: Group, member: str, owned: list[Slot]) -> None:
     """The response omits the member's own explanation, because probes need no credentials."""
-    if not any(map(is_served, owned)):
+    if not any(map(owner_serves, owned)):
         raise Unavailable(
             f"{member} is {slot_state(owned[0]).value} and does not serve {group.name}; "
             f"see: coordctl explain {group.name}"

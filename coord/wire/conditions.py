@@ -70,14 +70,14 @@ def is_served(slot: types_pb2.Slot) -> bool:
 
 def describe_not_serving(slots: Iterable[types_pb2.Slot]) -> list[str]:
     """A line for each owner that is failing, then for each that is starting."""
-    lines = [
-        f"{slot.owner} is {slot.state}: {slot.state_detail or 'it does not serve'}"
-        for slot in sorted(
-            (slot for slot in slots if slot.state in NOT_SERVING),
-            key=lambda slot: slot.state != SlotState.FAILING.value,
-        )
+    first: dict[str, types_pb2.Slot] = {}
+    for slot in slots:
+        if slot.state in NOT_SERVING:
+            first.setdefault(slot.owner, slot)  # In a large group, no other has the detail.
+    return [
+        f"{slot.owner} is {slot.state}: {slot.state_detail or 'it does not serve yet'}"
+        for slot in sorted(first.values(), key=lambda slot: slot.state != SlotState.FAILING.value)
     ]
-    return list(dict.fromkeys(lines))
 
 
 def assess_group(

@@ -254,3 +254,12 @@ def test_no_edns_option_raises(code, value, over_tcp):
     node.add_group("payments", "a", owner="a")
     answer = DnsResponder(node).answer(packet, over_tcp=over_tcp)
     assert answer is None or answer[:2] == packet[:2]
+
+
+async def test_an_owner_that_does_not_serve_has_no_records() -> None:
+    async with serving_dns() as port:
+        port.node.add_group("shop", "a", owner="a")
+        assert await port.resolve("_primary._tcp.shop", "SRV")
+        port.node.change_slot("shop", not_serving=True)
+        assert await port.resolve("_primary._tcp.shop", "SRV") == []
+        assert await port.resolve("standby.shop") == []

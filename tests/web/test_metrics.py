@@ -160,3 +160,19 @@ async def test_list_metrics_matches_the_exported_metrics(serving: Any) -> None:
         if family.name.startswith("coord_") and not family.name.endswith("_created")
     }
     assert exported == {(metric.name, metric.type, metric.help) for metric in list_metrics()}
+
+
+@pytest.mark.parametrize(
+    ("cause", "age_ms", "count"),
+    [(Cause.SWITCHOVER, -60_000, 0), (Cause.SWITCHOVER, 11_000, 1), (Cause.EXPIRED, -60_000, 1)],
+)
+async def test_a_starting_owner_is_excused_only_just_after_a_planned_move(
+    serving, cause, age_ms, count
+):
+    """A negative age keeps the move recent on a slow machine."""
+    async with serving() as port:
+        port.node.add_group("payments", "b", owner="b")
+        port.node.change_slot("payments", starting=50)
+        at_ms = port.node.cluster_clock.now_ms() - age_ms
+        port.node.state.history["payments"] = (replace(failover(cause), starting=1, at_ms=at_ms),)
+        assert (await scrape(port))["coord_slots_without_primary", "payments"] == count

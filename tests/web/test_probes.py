@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId
-from coord.core.state import Slot
+from coord.core.state import ReleaseRequest, Slot
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "OPTIONS"])
@@ -94,3 +94,29 @@ async def test_a_drained_member_is_no_standby(serving: Any) -> None:
         members[MemberId("b")] = replace(members[MemberId("b")], drained="kernel upgrade")
         status, text = await port.get("/standby/payments/b")
         assert (status, text) == (503, "b is drained\n")
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [
+        ({"starting": 5}, 503),
+        ({"not_serving": True}, 503),
+        ({"release": ReleaseRequest()}, 200),
+        ({"release": ReleaseRequest(), "starting": 5}, 503),
+    ],
+)
+async def test_only_an_owner_that_serves_or_drains_is_primary(serving, fields, status):
+    async with serving() as port:
+        port.node.add_group("payments", "a", owner="a")
+        port.node.change_slot("payments", **fields)
+        assert (await port.get("/primary/payments"))[0] == status
+        assert (await port.get("/primary/payments/a"))[0] == status
+
+
+async def test_a_member_that_starts_a_further_slot_stays_primary(serving):
+    async with serving() as port:
+        port.node.add_group("shards", "a", owner="a", slots=2)
+        port.node.change_slot("shards", starting=5)
+        assert (await port.get("/primary/shards/a"))[0] == 200
+        assert (await port.get("/primary/shards/a?slot=0"))[0] == 503
+        assert (await port.get("/primary/shards/a?slot=1"))[0] == 200

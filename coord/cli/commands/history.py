@@ -22,7 +22,13 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
-from coord.cli.output.transitions import OUTAGES, Transition, format_movement, percentile
+from coord.cli.output.transitions import (
+    NEVER_SERVED,
+    OUTAGES,
+    Transition,
+    format_movement,
+    percentile,
+)
 from coord.cli.rpc.endpoints import connect
 
 RETAINED = 200
@@ -93,8 +99,7 @@ def format_history(
 
 
 def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]:
-    acknowledged = transition.HasField("acknowledged")
-    has_successor = any(move.new_owner for move in transition.moves)
+    total = "-" if transition.successor_state == "starting" else _format_exact_ms(transition.total)
     late = transition.cause in OUTAGES and 0 < objective_ms < milliseconds(transition.total)
     return [
         format_time(transition.at),
@@ -103,13 +108,17 @@ def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]
         Cell(transition.cause, WARN if transition.cause in OUTAGES else ""),
         _format_exact_ms(transition.detect),
         _format_exact_ms(transition.decide),
-        _format_exact_ms(transition.acknowledged)
-        if acknowledged
-        else "not yet"
-        if has_successor
-        else "-",
-        Cell(_format_exact_ms(transition.total), BAD if late else "", bold=True),
+        _format_ack(transition),
+        Cell(total, BAD if late else "", bold=True),
     ]
+
+
+def _format_ack(transition: Transition) -> str | Cell:
+    if transition.successor_state == NEVER_SERVED:
+        return Cell("never", BAD)
+    if transition.HasField("acknowledged"):
+        return _format_exact_ms(transition.acknowledged)
+    return "not yet" if any(move.new_owner for move in transition.moves) else "-"
 
 
 def _format_details(transition: Transition) -> Iterator[str]:
@@ -131,7 +140,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
     completed = [
         transition
         for transition in transitions
-        if transition.HasField("acknowledged") and transition.cause != "vacant"
+        if (transition.HasField("acknowledged") or transition.successor_state == NEVER_SERVED)
+        and transition.cause != "vacant"
     ]
     outages = sorted(
         milliseconds(transition.total) for transition in completed if transition.cause in OUTAGES
@@ -148,6 +158,10 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
             ]
             yield f"{pluralize(len(delays), kind)}: {', '.join(parts)}"
     if objective_ms and outages:
-        met = sum(delay <= objective_ms for delay in outages)
+        met = sum(
+            milliseconds(transition.total) <= objective_ms
+            for transition in completed
+            if transition.cause in OUTAGES and transition.successor_state != NEVER_SERVED
+        )
         summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
         yield colorize(summary, GOOD if met == len(outages) else BAD)

@@ -10,6 +10,8 @@ Transition = types_pb2.Transition
 
 OUTAGES = frozenset(OUTAGE_NAMES)
 """The causes of unplanned failovers."""
+NEVER_SERVED = "never_served"
+"""The `successor_state` of a transition whose new owner lost the slot while it was starting."""
 
 
 def format_movement(transition: Transition) -> str:
@@ -35,6 +37,8 @@ def format_delay(transition: Transition) -> str:
     text = (
         f"detect {format_duration(transition.detect)}, decide {format_duration(transition.decide)}"
     )
+    if transition.successor_state == NEVER_SERVED:
+        return f"{format_duration(transition.total)} ({text}), and the new owner never served"
     if not transition.HasField("acknowledged"):
         return f"{text}, the new owner does not serve yet"
     acknowledged = f"acknowledged {format_duration(transition.acknowledged)}"

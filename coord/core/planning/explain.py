@@ -29,6 +29,7 @@ from coord.core.planning.failsafe_status import (
 from coord.core.planning.ranking import Ranking, why_unfit
 from coord.core.planning.requests import get_group, list_losses
 from coord.core.planning.view import View
+from coord.core.serving import owner_serves, slot_state, state_detail
 from coord.core.slo import summarize_delays
 from coord.core.state import (
     Cause,
@@ -343,7 +344,8 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
     if owner is not None:
         why = f" ({granting.evidence})" if granting and granting.evidence else ""
         moving = f"; being handed over to {slot.release.to or 'another'}" if slot.release else ""
-        return f"{label}: {owner.member} is primary under term {slot.term}{why}{moving}."
+        line = f"{label}: {owner.member} is primary under term {slot.term}{why}{moving}."
+        return line if owner_serves(slot) else f"{line} {_describe_not_serving(slot, owner)}"
     if slot.term == 0:
         return f"{label}: no member has been primary yet."
     if is_waiting(view.state, group):
@@ -355,6 +357,11 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
     blocker = blocker or "a successor is being promoted"
     cause = slot.vacant_cause.name.lower()
     return f"{label}: no primary since {slot.last_member} ({cause}): {blocker}."
+
+
+def _describe_not_serving(slot: Slot, owner: Session) -> str:
+    detail = state_detail(slot, owner).rstrip(".")
+    return f"It is {slot_state(slot).value} and gets no clients{f': {detail}' if detail else ''}."
 
 
 def _find_lost_sessions(view: View, group: Group, what_if: str) -> frozenset[Handle]:

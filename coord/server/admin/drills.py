@@ -13,6 +13,7 @@ from coord.core.ids import NO_SESSION, GroupName, SlotIndex
 from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
+from coord.core.serving import owner_serves, slot_state, state_detail
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
 from coord.errors import (
     Conflict,
@@ -30,6 +31,8 @@ from coord.wire.api import duration_to_proto, timestamp_to_proto
 KINDS: Final = ("switchover", "crash", "freeze")
 MARGIN_MS: Final = 10_000
 """Allowed on top of the lease, for an election, a hold time and the new owner's first heartbeat."""
+START_MS: Final = 60_000
+"""How long a new owner may be starting, if the group has no objective."""
 POLL_INTERVAL_MS: Final = 100
 RETRY_MS: Final = 500
 _OUTCOME_PATTERN: Final = re.compile(
@@ -127,6 +130,8 @@ class Drills:
             for verdict in explain(self._coordinator.leader_view(), group.name).verdicts
             if not verdict.accepted and not _has_nofailover(state, members[verdict.member])
         ]
+        if not owner_serves(slot := group.slots[0]):
+            reasons.insert(0, f"{slot.last_member}: the primary is {slot_state(slot).value}")
         return reasons + [
             f"{member.id}: lost; if it will not come back: coordctl member remove {group.name} "
             f"{member.id}"
@@ -178,7 +183,7 @@ class Drills:
         return _parse_entries(entries)[0]
 
     async def run(self, group: Group, kind: str, actor: str, request_id: str) -> admin_pb2.Drill:
-        """Fails the group over, waits for the new primary to confirm, and records the result. If
+        """Fails the group over, waits for the new primary to serve, and records the result. If
         the drill fails, switches back to the old primary."""
         primary = self.check(group, kind)
         drill = admin_pb2.Drill(
@@ -195,7 +200,11 @@ class Drills:
             )  # The successor may have to wait until a promise has ended.
         waiter = TakeoverWaiter(self._coordinator, group.name, primary)
         try:
-            await self._inject_failure(group, primary, kind, actor, request_id)
+            try:
+                await self._inject_failure(group, primary, kind, actor, request_id)
+            except CoordError:
+                if waiter.granted is None:  # Otherwise the successor did not serve in time.
+                    raise
             transition = await waiter.wait(timeout_ms)
         except TimeoutError:
             drill.detail = f"no successor of {primary.member} within {timeout_ms} ms"
@@ -203,9 +212,11 @@ class Drills:
             drill.detail = error.message
         else:
             objective_ms = group.spec.objective_ms
-            drill.delay.CopyFrom(duration_to_proto(transition.delay_ms))
-            drill.passed = not objective_ms or transition.delay_ms <= objective_ms
             new = next((move.new for move in transition.moves if move.new), "")
+            limit_ms = max(timeout_ms, objective_ms or START_MS)
+            delay_ms = await self._wait_until_started(transition, limit_ms)
+            drill.delay.CopyFrom(duration_to_proto(delay_ms))
+            drill.passed = not objective_ms or delay_ms <= objective_ms
             drill.detail = f"{primary.member} to {new}: {transition.evidence}"
             if problem := await self._watch_new_primary(group.name, new, primary.ttl_ms):
                 drill.passed = False
@@ -243,6 +254,19 @@ class Drills:
             )
         )
 
+    async def _wait_until_started(self, granted: Transition, limit_ms: int) -> int:
+        """Waits while the new owner is starting, until the failover has taken `limit_ms`. Returns
+        the failover's time, or the time so far."""
+        while True:
+            history = self._coordinator.state.history.get(granted.group, ())
+            transition = next((one for one in history if one.index == granted.index), granted)
+            if not transition.starting:
+                return transition.delay_ms
+            delay_ms = granted.delay_ms + self._coordinator.cluster_clock.age_ms(granted.at_ms)
+            if delay_ms > limit_ms:
+                return delay_ms
+            await asyncio.sleep(POLL_INTERVAL_MS / 1000)
+
     async def _watch_new_primary(self, group: GroupName, new: str, lease_ms: int) -> str:
         """Watches the new primary for one lease. Returns the problem, or "" if there was none."""
         for _ in range(0, lease_ms, POLL_INTERVAL_MS):
@@ -250,6 +274,9 @@ class Drills:
             if owner is None or owner.member != new:
                 last = self._coordinator.state.history[group][-1]
                 return f"{new} lost the role again ({last.evidence})"
+            if not owner_serves(slot := self._coordinator.state.groups[group].slots[0]):
+                detail = state_detail(slot, owner) or "it does not serve"
+                return f"{new} is {slot_state(slot).value}: {detail}"
             facts = self._coordinator.facts(owner.handle)
             if facts is not None and facts.report.health != HEALTHY:
                 return f"{new} reports itself unhealthy: {facts.report.detail or 'no reason given'}"
@@ -317,24 +344,27 @@ def _has_nofailover(state: State, member: Member) -> bool:
 
 
 class TakeoverWaiter:
-    """Waits until another member has been granted the slot and has confirmed its takeover."""
+    """Waits until another member has been granted the slot. If it does not report when it serves,
+    waits until it has confirmed the takeover."""
 
     def __init__(self, coordinator: Coordinator, group: GroupName, old: Session) -> None:
         self._group = group
         self._old = old
-        self._granted: Transition | None = None
+        self.granted: Transition | None = None
         self._confirmed: asyncio.Future[Transition] = asyncio.get_running_loop().create_future()
         self.close = coordinator.subscribe(self._on_events)
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             match event:
-                case Moved(transition) if transition.group == self._group and not self._granted:
+                case Moved(transition) if transition.group == self._group and not self.granted:
                     # The slot may stay vacant for a while; the grant is another transition then.
                     if any(move.new not in ("", self._old.member) for move in transition.moves):
-                        self._granted = transition
+                        self.granted = transition
+                        if transition.starting:
+                            self._confirmed.set_result(transition)
                 case TakenOver(transition):
-                    granted = self._granted
+                    granted = self.granted
                     if granted and granted.index == transition.index and not self._confirmed.done():
                         self._confirmed.set_result(transition)
                 case _:
@@ -347,6 +377,6 @@ class TakeoverWaiter:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await self._confirmed
         except TimeoutError:
-            if self._granted is None:
+            if self.granted is None:
                 raise
-            return self._granted
+            return self.granted

@@ -10,13 +10,13 @@ from itertools import islice
 from typing import Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.core.availability import count_without_primary, is_served
+from coord.core.availability import count_without_primary
 from coord.core.ids import NO_SESSION, GroupName, Handle
 from coord.core.invariants import check
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
-from coord.core.serving import slot_state
+from coord.core.serving import owner_serves, slot_state
 from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
@@ -282,7 +282,7 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
         if live.slots:
             slots = (group.slots[number] for number in live.slots)
             live.slot_state = slot_state(
-                next(filter(is_served, slots), group.slots[live.slots[0]])
+                next(filter(owner_serves, slots), group.slots[live.slots[0]])
             ).value
         else:
             live.unfit = why_unfit(group, report)

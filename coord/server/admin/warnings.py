@@ -4,7 +4,7 @@ They are pure functions of the state and the leader's view of the members. The C
 and alerts all show these same messages, so the rules exist once.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -23,8 +23,8 @@ LAG_MAX: Final = 1_000
 """In log entries. A healthy node is only a few behind."""
 STALL_MS: Final = 1_000
 """A node whose event loop stalled for this long may have delayed a failover."""
-UNREGISTERED_MAX: Final = 4
-"""Members with a warning each. `explain` lists all."""
+NAMED_MAX: Final = 4
+"""Members with a warning each of one kind. `explain` lists all."""
 
 
 def group_warnings(
@@ -42,12 +42,14 @@ def group_warnings(
     waiting = [status.reason] if status.state == Readiness.WAITING else []
     if group.deleting:
         return waiting or ["being deleted: its owners were asked to release"]
-    recent = recent_failovers(state, group, partial(timeline.age_ms, now_ms=WallMs(wall_ms)))
+    age_ms = partial(timeline.age_ms, now_ms=WallMs(wall_ms))
+    recent = recent_failovers(state, group, age_ms)
     vacancy = _vacancy_warnings(state, group, recent, proposal)
     if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
         vacancy = []  # The old primary may still be running, and other remedies would be refused.
     warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
     warnings += _standby_warnings(members)
+    warnings += _passed_over_warnings(state, group, age_ms)
     warnings += _failsafe_warnings(state, group, status, wall_ms)
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
@@ -112,6 +114,24 @@ def _standby_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
     return []
 
 
+def _passed_over_warnings(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> list[str]:
+    """Members that did not begin to serve, for as long as others are preferred because of that."""
+    passed_over = [
+        member.id
+        for member in state.members.get(group.name, {}).values()
+        if member.passed_over_ms and age_ms(member.passed_over_at_ms) < member.passed_over_ms
+    ]
+    warnings = []
+    for member in passed_over[:NAMED_MAX]:
+        causes = (
+            transition.evidence or transition.cause.name.lower()
+            for transition in reversed(state.history.get(group.name, ()))
+            if any(move.old == member for move in transition.moves)
+        )
+        warnings.append(f"{member} lost its slot before it served: {next(causes, 'cause unknown')}")
+    return warnings
+
+
 def _failsafe_warnings(
     state: State, group: Group, status: types_pb2.FailsafeStatus, wall_ms: int
 ) -> list[str]:
@@ -122,7 +142,7 @@ def _failsafe_warnings(
     others = [s for s in list_unregistered(state, group, wall_ms) if s is not owner]
     return warnings + [
         f"{session.member} is not eligible: {failsafe.why_ineligible(state, session)}"
-        for session in others[:UNREGISTERED_MAX]
+        for session in others[:NAMED_MAX]
     ]
 
 

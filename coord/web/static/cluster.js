@@ -1,6 +1,6 @@
 // The page's copy of the cluster state, and values derived from it.
 
-import { ms, plural } from "./elements.js";
+import { formatDuration, ms, plural } from "./elements.js";
 
 export const cluster = {
   latest: null, // The latest event from /events; all groups are in `groups`.
@@ -83,6 +83,11 @@ export const isUnplanned = (transition) =>
 
 const isFailover = (transition) =>
   isUnplanned(transition) && transition.moves.some((move) => move.new_owner);
+
+// The time of a transition, which ends only when the new owner serves.
+export const timeOf = ({ successor_state, total }) =>
+  ({ starting: "not serving yet", never_served: "never served" })[successor_state] ??
+  formatDuration(ms(total));
 
 // The latest failover of one group or, without an argument, of all.
 export const lastFailover = (group) =>

@@ -2,7 +2,7 @@
 // modules are served as they are, without a framework or a build step.
 
 import { isCurrent, cluster, applyEvent, live, lastFailover } from "./cluster.js";
-import { overdue, stateFor, stateOf } from "./cluster.js";
+import { overdue, stateFor, stateOf, timeOf } from "./cluster.js";
 import { elapsed, updateElapsed, find, html, mark, ms, plural, compact } from "./elements.js";
 import { formatElapsed, formatSize, formatDuration, warnings } from "./elements.js";
 import { showFailovers } from "./failovers.js";
@@ -60,6 +60,8 @@ function connectedHeadline(latest, all, vacantGroups) {
   const members = groups.reduce((sum, group) => sum + live(group).length, 0);
   const last = lastFailover();
   const ago = last && formatElapsed(Date.now() - new Date(last.at));
+  const served = last && ["", "served"].includes(last.successor_state);
+  const outcome = last && (served ? `, took ${timeOf(last)}` : `: ${timeOf(last)}`);
   return {
     title,
     text: [
@@ -67,7 +69,7 @@ function connectedHeadline(latest, all, vacantGroups) {
         ? `All ${up} nodes are up`
         : `${up} of ${latest.nodes.length} nodes are up`,
       members > 0 && `, ${plural(members, "member")} live`,
-      last && `. The last failover, ${ago} ago, took ${formatDuration(ms(last.total))}`,
+      last && `. The last failover, ${ago} ago${outcome}`,
       ".",
     ],
   };

@@ -1,6 +1,6 @@
 // Charts of past failovers: when each happened, and how long its phases took.
 
-import { cluster, isUnplanned } from "./cluster.js";
+import { cluster, isUnplanned, timeOf } from "./cluster.js";
 import { find, html, ms, plural, formatDuration, svg, timestamp } from "./elements.js";
 
 const LISTED_MAX = 12;
@@ -76,7 +76,7 @@ function columns(all) {
     const x = `${98 * (1 - age(transition) / length)}%`;
     const title = svg(
       "title",
-      `${transition.group}, ${formatDuration(ms(transition.total))}: `,
+      `${transition.group}, ${timeOf(transition)}: `,
       transition.evidence || transition.cause,
     );
     if (!isUnplanned(transition))
@@ -132,7 +132,7 @@ function bar(transition, scale) {
   );
   return html(
     "li",
-    html("p", html("strong", transition.group), html("span", formatDuration(ms(transition.total)))),
+    html("p", html("strong", transition.group), html("span", timeOf(transition))),
     svg(
       "svg.phases",
       { width: "100%", height: 12, role: "img", "aria-label": label.join(", ") },

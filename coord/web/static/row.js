@@ -2,7 +2,7 @@
 
 import { groupActions, memberActions } from "./actions.js";
 import { cluster, isCurrent, live, lastFailover, owners, vacant } from "./cluster.js";
-import { isNotServing, overdue, summarize, stateOf, warningsOf } from "./cluster.js";
+import { isNotServing, overdue, summarize, stateOf, timeOf, warningsOf } from "./cluster.js";
 import {
   html,
   mark,
@@ -82,7 +82,7 @@ export class Row {
     const newest = lastFailover(group);
     const { verdicts, successor } = explanation;
     const notes = warningsOf(group);
-    const filled = JSON.stringify([group, notes, verdicts, successor, drills, newest?.total, session]);
+    const filled = JSON.stringify([group, notes, verdicts, successor, drills, newest, session]);
     if (filled === this.filled) return;
     this.filled = filled;
     const parts = [
@@ -297,7 +297,7 @@ function facts(group, newest, drills) {
     fact("Failback", back),
     ...failsafeFacts(group, fact),
     group.routers.length > 0 && fact("Routers", group.routers.map(router)),
-    newest && fact("Last failover", formatDuration(ms(newest.total))),
+    newest && fact("Last failover", timeOf(newest)),
     ms(spec.objective) > 0 && fact("Objective", `at most ${formatDuration(ms(spec.objective))}`),
     drill && fact("Last drill", drill.passed ? "passed, " : "failed, ", timestamp(drill.at)),
     drills?.length === 0 && fact("Drills", "none yet"),

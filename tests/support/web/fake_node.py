@@ -126,6 +126,12 @@ class FakeNode:
             slots=(Slot(owner=owning, term=Term(7)),) * slots,
         )
 
+    def change_slot(self, name: str, **fields: Any) -> None:
+        """Changes slot 0 of the group."""
+        group = self.state.groups[GroupName(name)]
+        slots = (replace(group.slots[0], **fields), *group.slots[1:])
+        self.state.groups[group.name] = replace(group, slots=slots)
+
 
 class FakeApi:
     """Records requests and returns `responses[method]`; raises NotFound if there is none."""
