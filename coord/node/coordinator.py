@@ -362,17 +362,21 @@ class Coordinator:
     def serve_calls(self, handler: Handler) -> None:
         self._forwarder.handler = handler
 
-    async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
+    async def call_leader(
+        self, method: str, request: bytes, *, actor: str = "", timeout_ms: int = 0
+    ) -> bytes:
         leader = self.status().leader
         if leader is None or (leader == self.name and not self.leading):
             raise Unavailable(
                 "no leader is known: the cluster has no majority, or an election is in progress"
             )
         if leader == self.name:
-            return await self._forwarder.serve(method, request, actor)
+            return await self._forwarder.serve(method, request, actor, timeout_ms)
         if self.apply_monitor.behind:
             raise fallen_behind(self.name)
-        return await self._forwarder.forward(leader, self._new_token(), method, request, actor)
+        return await self._forwarder.forward(
+            leader, self._new_token(), method, request, actor, timeout_ms
+        )
 
     def _send(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
         return self._links.send(peer, peer_pb2.Envelope(talk=message))

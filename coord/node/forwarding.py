@@ -24,8 +24,8 @@ log = logging.getLogger("coord.node")
 CALLS_MAX = 1000
 """Forwarded calls that a leader serves at a time; each holds a task and its request."""
 
-Handler = Callable[[str, bytes, str], Awaitable[bytes]]
-"""(method, request, actor) -> response."""
+Handler = Callable[[str, bytes, str, int], Awaitable[bytes]]
+"""(method, request, actor, timeout in ms or 0 for the default) -> response."""
 
 
 class Forwarder:
@@ -40,18 +40,27 @@ class Forwarder:
         self._in_flight: dict[int, tuple[NodeName, asyncio.Future[bytes]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
 
-    async def serve(self, method: str, request: bytes, actor: str) -> bytes:
+    async def serve(self, method: str, request: bytes, actor: str, timeout_ms: int) -> bytes:
         if self.handler is None or not self._leading():
             raise NotLeader("this node is not the leader")
-        return await self.handler(method, request, actor)
+        return await self.handler(method, request, actor, timeout_ms)
 
     async def forward(
-        self, leader: NodeName, call_id: int, method: str, request: bytes, actor: str
+        self,
+        leader: NodeName,
+        call_id: int,
+        method: str,
+        request: bytes,
+        actor: str,
+        timeout_ms: int,
     ) -> bytes:
-        """Sends the call and waits for the response. There is no timeout: cancel to give up."""
+        """Sends the call and waits for the response. `timeout_ms` limits only the leader's work:
+        cancel to give up."""
         waiter: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self._in_flight[call_id] = (leader, waiter)
-        call = peer_pb2.Call(id=call_id, method=method, request=request, actor=actor)
+        call = peer_pb2.Call(
+            id=call_id, method=method, request=request, actor=actor, timeout_ms=timeout_ms
+        )
         try:
             if not self._send(leader, peer_pb2.Talk(call=call)):
                 raise Unavailable(
@@ -94,7 +103,9 @@ class Forwarder:
     async def _serve_peer(self, peer: NodeName, call: peer_pb2.Call) -> None:
         answer = peer_pb2.Answered(id=call.id)
         try:
-            answer.response = await self.serve(call.method, call.request, call.actor)
+            answer.response = await self.serve(
+                call.method, call.request, call.actor, call.timeout_ms
+            )
         except CoordError as error:
             answer.error, answer.message = type(error).__name__, error.message
         except Exception:

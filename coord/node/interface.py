@@ -176,14 +176,16 @@ class Coordinator(Protocol):
         Raises Unavailable."""
         ...
 
-    async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
+    async def call_leader(
+        self, method: str, request: bytes, *, actor: str = "", timeout_ms: int = 0
+    ) -> bytes:
         """Runs a public API method on the leader (see `serve_calls`) and returns its response.
         Raises the CoordError that it raised there; Unavailable if the call was not sent;
         OutcomeUnknown if the connection was lost afterwards."""
         ...
 
-    def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:
-        """Sets the handler for other nodes' `call_leader(method, request, actor)`."""
+    def serve_calls(self, handler: Callable[[str, bytes, str, int], Awaitable[bytes]]) -> None:
+        """Sets the handler for other nodes' `call_leader(method, request, actor, timeout_ms)`."""
         ...
 
     def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:

@@ -145,6 +145,7 @@ def draw_options(rng: SimRandomSource, kinds: tuple[str, ...], time_scale: float
             hold_ms=int(rng.weighted([0, 300], [5, 1]) * time_scale),
             failback=rng.weighted([Failback.NEVER, Failback.WHEN_HEALTHY], [3, 1]),
             failback_hold_ms=int(1000 * time_scale),
+            serve_timeout_ms=int(rng.child(f"serve {number}").one_of([0, 0, 500]) * time_scale),
         )
         name = GroupName("ab"[number])
         groups.append(GroupOptions(name=name, spec=spec, members=rng.integer(2, 4)))

@@ -295,10 +295,10 @@ async def test_only_an_active_leader_serves_calls(leader):
 
     coordinator = leader.coordinator
     coordinator.serve_calls(handler)
-    assert await coordinator.call_leader("Pause", b"x") == b"('Pause', b'x', '')"
-    await leader.deliver("n3", call={"id": 5, "method": "Pause", "actor": "ann"})
+    assert await coordinator.call_leader("Pause", b"x") == b"('Pause', b'x', '', 0)"
+    await leader.deliver("n3", call={"id": 5, "method": "Pause", "actor": "ann", "timeout_ms": 9})
     [(to, answered)] = leader.talk("answered")
-    assert (to, answered.response) == ("n3", b"('Pause', b'', 'ann')")
+    assert (to, answered.response) == ("n3", b"('Pause', b'', 'ann', 9)")
     assert coordinator.leader_view().state is coordinator.state
     for change in (
         lambda: leader.engine.follow(None),

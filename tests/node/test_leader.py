@@ -12,11 +12,13 @@ from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
 from coord.core.planning.planner import REPORT_DELAY_MS
 from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
-from coord.core.state import FAILSAFE_LEVEL, Cause, Group, GroupSpec, State
+from coord.core.serving import slot_state
+from coord.core.state import FAILSAFE_LEVEL, SERVING_LEVEL, Cause, Group, GroupSpec, State
 from coord.engine.interface import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
 from coord.node.cluster_clock import ClusterClock
+from coord.node.heartbeats import URGENT_MS
 from coord.node.interface import MemberFacts
 from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, LeaderPhase
 from coord.store.v1.peer_pb2 import Beats, Held
@@ -372,6 +374,136 @@ def test_only_the_latest_grants_wait_for_their_confirmation(monkeypatch):
         node.grant(session, slot)
     node.beats(taken=[{"handle": 1, "slot": slot, "term": slot + 1} for slot in range(3)])
     assert [taken.slot for taken in node.step(WINDOW_MS)[0].taken] == [1, 2]
+
+
+# ---- serving ----
+
+
+def starting(phase=LeaderPhase.ACTIVE):
+    """An earlier leader has granted the slot to a member that reports serving."""
+    node = Node()
+    node.primary, node.standby = (node.join(name, reports_serving=True) for name in "ab")
+    grant = c.Grant(group="g", slot=0, judged_term=0, judged_owner=0, to=1)
+    node.apply(c.Transfer(grants=(grant,), at_ms=WALL_MS - 40))
+    node.leader._step_down()
+    return node.reach(phase)
+
+
+def commit(node, after_ms=0):
+    """Applies what the leader proposes. Returns the number of entries and the slot's state."""
+    commands = node.step(after_ms)
+    for command in commands:
+        node.apply(command)
+    return len(commands), slot_state(node.state.groups["g"].slots[0]).value
+
+
+def test_a_taken_is_proposed_at_once_also_for_the_grant_of_an_earlier_leader():
+    node = starting()
+    node.beats(taken=[{"handle": 1, "term": 1}])
+    assert node.due_in_ms == 0
+    assert commit(node) == (1, "serving")
+    assert node.state.history["g"][-1].acknowledged_ms == 40
+    node.beats(taken=[{"handle": 1, "term": 1}])
+    assert commit(node, WINDOW_MS) == (0, "serving")
+
+
+def test_a_leader_that_catches_up_commits_no_heartbeat_ahead_of_its_taken():
+    node = starting(LeaderPhase.CATCHING_UP)
+    node.beats(handles=[1, 2], sequences=[5, 6], taken=[{"handle": 1, "term": 1}])
+    node.leader.propose_due(node.state, node.now_ms)
+    assert node.engine.proposed() == [c.Renew(handles=(2,), sequences=(6,))]
+    [renew] = node.step(URGENT_MS)
+    assert (renew.handles, renew.sequences, len(renew.taken)) == ((1,), (5,), 1)
+
+
+def test_a_large_batch_has_every_taken_before_its_heartbeats(monkeypatch):
+    monkeypatch.setattr(module, "TAKEN_PER_ENTRY", 1)
+    node = starting()
+    node.beats(handles=[1], sequences=[5], taken=[{"handle": 1, "term": 1}] * 2)
+    assert [(len(part.taken), part.handles) for part in node.step()] == [(1, ()), (1, (1,))]
+
+
+def test_the_reason_of_a_start_ends_in_the_entry_that_has_the_taken():
+    node = starting()
+    for sequence, reason in enumerate(["booting", "", "replaying"]):
+        node.report(node.primary, sequence, not_serving=reason)
+        assert commit(node, URGENT_MS) == (1, "starting")
+    node.report(node.primary, 3)
+    node.beats(taken=[{"handle": 1, "term": 1}])
+    assert commit(node, URGENT_MS) == (1, "serving")
+
+
+@pytest.mark.parametrize(
+    ("reports_serving", "report", "state"),
+    [
+        (True, {"health": FAILED}, "failing"),
+        (True, {"health": DEGRADED}, "serving"),
+        (False, {"health": FAILED}, "serving"),
+        (False, {"not_serving": "full"}, "failing"),
+        (False, {"health": FAILED, "reports_serving": True}, "failing"),
+    ],
+)
+def test_what_makes_an_owner_failing(reports_serving, report, state):
+    node = Node().reach(LeaderPhase.ACTIVE)
+    owner = node.grant(node.join("a", reports_serving=reports_serving))
+    node.beats(taken=[{"handle": 1, "term": 1}])
+    commit(node)
+    node.report(owner, **report)
+    assert commit(node, URGENT_MS)[1] == state
+
+
+def test_a_standby_that_does_not_serve_costs_no_entry():
+    node = starting()
+    node.report(node.standby, not_serving="stopped")
+    assert node.step() + node.step(WINDOW_MS) == []
+
+
+@pytest.mark.parametrize(("reasons", "most"), [(["down", ""], 5), (["try 1", "try 2"], 1)])
+def test_an_owner_that_flaps_does_not_flood_the_log_and_its_last_word_counts(reasons, most):
+    node, entries = active(lease_ms=60_000), 0
+    for sequence in range(150):
+        node.report(node.primary, sequence, not_serving=reasons[sequence % 2])
+        entries += commit(node, 10)[0]
+    assert 1 <= entries <= most
+    for _ in range(5):
+        commit(node, 500)
+    assert node.state.sessions[1].not_serving == reasons[1]
+
+
+def test_a_report_is_written_again_if_its_entry_is_lost():
+    node = active()
+    node.report(node.primary, not_serving="full")
+    assert len(node.step()) == 1
+    assert commit(node, node.due_in_ms) == (1, "failing")
+
+
+def test_a_report_from_below_the_feature_level_is_written_when_the_level_rises():
+    node = active()
+    node.state.feature_level = SERVING_LEVEL - 1
+    node.report(node.primary, not_serving="full", reports_serving=True)
+    assert commit(node, WINDOW_MS) == (0, "serving")
+    node.apply(c.RaiseLevel(level=SERVING_LEVEL))
+    assert commit(node) == (1, "failing")
+    assert node.state.sessions[1].reports_serving
+
+
+def test_a_new_leader_ends_a_failure_only_for_a_current_report():
+    node = active()
+    failing = c.Serving(handle=1, not_serving="full")
+    node.apply(c.Renew(handles=(1,), sequences=(9,), serving=(failing,)))
+    node.report(node.primary, 3)
+    assert commit(node, WINDOW_MS) == (0, "failing")
+    node.report(node.primary, 9)
+    assert commit(node) == (1, "serving")
+
+
+def test_a_configured_serve_timeout_waits_for_its_feature_level():
+    node = Node(groups=(Group(name="t", spec=GroupSpec(serve_timeout_ms=1)),))
+    node.state.feature_level = SERVING_LEVEL - 1
+    node.grant(node.join("a"))
+    assert node.reach(LeaderPhase.ACTIVE).step() == []
+    node.apply(c.RaiseLevel(level=SERVING_LEVEL))
+    assert [group.name for group in node.step(RETRY_MS)[0].groups] == ["t"]
 
 
 # ---- reports ----

@@ -25,8 +25,11 @@ def handler_timeout_ms(context: Context, max_ms: int) -> int:
     left_s = context.time_remaining()
     if left_s is None:
         return max_ms
-    left_ms = int(left_s * 1000)
-    return max(1, min(max_ms, left_ms - min(REPLY_MARGIN_MS, left_ms // 5)))
+    return min(max_ms, without_reply_margin(int(left_s * 1000)))
+
+
+def without_reply_margin(left_ms: int) -> int:
+    return max(1, left_ms - min(REPLY_MARGIN_MS, left_ms // 5))
 
 
 def queue_timeout_s(context: Context) -> float:

@@ -29,7 +29,7 @@ from coord.node.interface import Coordinator
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
 from coord.server.rpc.cache import ReplyCache
-from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms
+from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms, without_reply_margin
 from coord.server.rpc.interceptor import Serve
 from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
 from coord.wire.conditions import NO_LEADER_WARNING
@@ -151,7 +151,11 @@ class Dispatcher:
 
     async def _forward_to_leader(self, method: str, request: Message, call: AdminCall) -> bytes:
         raw = request.SerializeToString()
-        return await self._coordinator.call_leader(method, raw, actor=call.actor)
+        # The leader gives up first, because only it can say what the change is waiting for.
+        timeout_ms = without_reply_margin(call.timeout_ms) if is_change(request) else 0
+        return await self._coordinator.call_leader(
+            method, raw, actor=call.actor, timeout_ms=timeout_ms
+        )
 
     async def _run_locally(self, method: str, request: Message, call: AdminCall) -> bytes:
         handle = self._handle_read if method in READ_METHODS else self._handle
@@ -204,12 +208,16 @@ class Dispatcher:
         """As `dispatch`, for the HTTP server."""
         return await self._run_metered(self.dispatch, method, request, actor)
 
-    async def _run_metered(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
+    async def _run_metered(
+        self, compute: Compute, method: str, raw: bytes, actor: str, timeout_ms: int = 0
+    ) -> bytes:
         """Validates and meters a request that did not come through this node's gRPC port."""
         if method not in self._request_types:
             raise malformed_error()
         admission = self._admission
-        call = AdminCall(actor=actor, arrived_s=admission.clock.engine_s())
+        call = AdminCall(
+            actor=actor, timeout_ms=timeout_ms or TIMEOUT_MS, arrived_s=admission.clock.engine_s()
+        )
 
         async def work() -> bytes:
             request = parse(self._request_types[method], raw)
@@ -221,12 +229,14 @@ class Dispatcher:
         share = admission.reads if method in READ_METHODS else admission.commands
         return await share.run((actor, method), work())
 
-    async def serve_forwarded(self, method: str, raw: bytes, actor: str) -> bytes:
+    async def serve_forwarded(
+        self, method: str, raw: bytes, actor: str, timeout_ms: int = 0
+    ) -> bytes:
         """Serves a call that another node forwarded. Raises NotLeader or the handler's error."""
         if not self._coordinator.leading:
             leader = self._coordinator.header().leader or ""
             raise NotLeader(f"node {self._coordinator.name} is not the leader", leader=leader)
-        return await self._run_metered(self._run_locally, method, raw, actor)
+        return await self._run_metered(self._run_locally, method, raw, actor, timeout_ms)
 
 
 def _timeout_error(request: Message, reason: str) -> CoordError:

@@ -26,6 +26,8 @@ OPEN_RETRY_S = 0.45
 OPEN_TIMEOUT_MS = 30_000
 DEMOTE_LATE_MS = 3
 """Timers are rounded to milliseconds."""
+SLOW_START_SHARE = 0.1
+"""In this share of promotions, `on_promote` takes up to a lease."""
 ZONES = ("east", "west")
 HEALTH = ("healthy", "degraded", "failed")
 
@@ -83,6 +85,7 @@ class SimMember:
         """It was asked to leave its group."""
         self.stop_ms = 1.0
         """How long its work takes to stop."""
+        self._start_rng = rng.child("start")
         self.keeps_token = rng.happens(0.7)
         """Has a state file with its last session's resume token."""
         self.priority = rng.weighted([0, 1], [2, 1])
@@ -313,8 +316,11 @@ class SimMember:
             except CoordError:
                 await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
 
-    def _promoted(self, grant: Grant) -> None:
+    def _promoted(self, grant: Grant) -> "asyncio.Future[None] | None":
         self.watcher.promoted(self, grant.slot, grant.term)
+        if not self._start_rng.happens(SLOW_START_SHARE):
+            return None
+        return self._after(self._start_rng.between(0, 1) * self.tracker.lease_ms)
 
     def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
         if not current().alive:
@@ -326,7 +332,11 @@ class SimMember:
         excused_us = max(jumped_us, self.clock.slewed_us + self.tracker.lease_ms * MS) + poll_us
         if late_ms > DEMOTE_LATE_MS and self.world.now_us > excused_us:
             self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
-        stopped: asyncio.Future[None] = self._loop.create_future()
-        delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)
-        self._loop.call_later(delay_s, lambda: None if stopped.done() else stopped.set_result(None))
-        return stopped
+        return self._after(self.stop_ms * self.rng.between(0.5, 1.5))
+
+    def _after(self, delay_ms: float) -> "asyncio.Future[None]":
+        over: asyncio.Future[None] = self._loop.create_future()
+        self._loop.call_later(
+            delay_ms / 1000, lambda: None if over.done() else over.set_result(None)
+        )
+        return over

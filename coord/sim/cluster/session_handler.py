@@ -11,7 +11,7 @@ from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
-from coord.errors import AlreadyExists, CoordError, SessionLost, error_from_name
+from coord.errors import AlreadyExists, BrokenInvariant, CoordError, SessionLost, error_from_name
 from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
@@ -41,6 +41,8 @@ class SessionHandler(MemberStream):
         self._expected: set[SessionId] = set()
         self._received: dict[SessionId, int] = {}
         """The newest heartbeat that came over this stream. Later ones are not acknowledged here."""
+        self._taken: dict[tuple[SessionId, int], list[tuple[SlotIndex, Term]]] = {}
+        """The `taken` of the heartbeats that came over this stream."""
         self.late = self.has_acknowledged = False
 
     # ---- requests ----
@@ -80,6 +82,8 @@ class SessionHandler(MemberStream):
                 self._send(Response(release_requested=release_request))
         self.late = True
         self._received[session] = max(heartbeat.sequence, self._received.get(session, 0))
+        if heartbeat.taken:
+            self._taken[session, heartbeat.sequence] = list(decode_taken(heartbeat))
         self._node.replica.heartbeat(
             session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
         )
@@ -149,11 +153,21 @@ class SessionHandler(MemberStream):
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
         for session, sequence in acks:
             self._on_ack(session, sequence)
+            self._check_taken(session, sequence)
             if sequence <= self._received.get(session, -1):
                 self.late, self.has_acknowledged = sequence < self._received[session], True
                 response = Response()
                 response.acks.acks.add(session_id=session, sequence=sequence)
                 self._send(response)
+
+    def _check_taken(self, session: SessionId, sequence: int) -> None:
+        """The member will not repeat what it has reported in an acknowledged heartbeat."""
+        state = self._node.replica.state
+        for index, term in self._taken.pop((session, sequence), ()):
+            live = state.sessions.get(state.handles.get(session, NO_SESSION))
+            slots = state.groups[live.group].slots[index : index + 1] if live else ()
+            if any(slot.starting and slot.term == term for slot in slots):
+                raise BrokenInvariant(f"term {term} is acknowledged as taken, but still starting")
 
     def roles_changed(self, session: Session, index: int) -> None:
         self._send(Response(roles=self._roles.encode(session)))

@@ -356,16 +356,18 @@ class Held(_message.Message):
     def __init__(self, round: _Optional[int] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ...) -> None: ...
 
 class Call(_message.Message):
-    __slots__ = ("id", "method", "request", "actor")
+    __slots__ = ("id", "method", "request", "actor", "timeout_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     id: int
     method: str
     request: bytes
     actor: str
-    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., request: _Optional[bytes] = ..., actor: _Optional[str] = ...) -> None: ...
+    timeout_ms: int
+    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., request: _Optional[bytes] = ..., actor: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class Answered(_message.Message):
     __slots__ = ("id", "response", "error", "message")

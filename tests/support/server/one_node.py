@@ -287,12 +287,14 @@ class OneNode:
             raise Unavailable("no majority of nodes answers", leader="")
         self.apply(Barrier())
 
-    async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
+    async def call_leader(
+        self, method: str, request: bytes, *, actor: str = "", timeout_ms: int = 0
+    ) -> bytes:
         if self.leader is None or self.leader.handler is None:
             raise Unavailable("there is no leader", leader="")
-        return await self.leader.handler(method, request, actor)
+        return await self.leader.handler(method, request, actor, timeout_ms)
 
-    def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:
+    def serve_calls(self, handler: Callable[[str, bytes, str, int], Awaitable[bytes]]) -> None:
         self.handler = handler
 
     def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
