@@ -224,8 +224,10 @@ def test_members_that_all_start_slowly_get_ever_more_time():
 def test_members_that_give_the_slot_back_do_not_keep_it_from_a_third():
     cluster = Cluster("abc")
     cluster.release("a")
+    cluster.report("b", not_serving="no licence")
     cluster.release("b")
     assert cluster.primary() == "c"
+    assert cluster.history[-1].evidence == "the owner released the slot: no licence"
     assert "did not begin to serve" in cluster.history[-1].verdicts[-1].reason
 
 

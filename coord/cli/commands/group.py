@@ -35,7 +35,7 @@ from coord.cli.output.render import (
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
-from coord.core.state import FAILSAFE_LEVEL
+from coord.core.state import GroupSpec, required_level
 from coord.errors import Conflict, NotFound
 from coord.wire.conditions import assess_group, staleness_of
 
@@ -70,17 +70,21 @@ def _parse_duration_or_off(text: str) -> int:
     return 0 if text.lower() == "off" else parse_duration(text)
 
 
-def check_failsafe_support(cluster: ClusterClient) -> None:
-    """Raises Conflict. An older leader would ignore the setting, and report success."""
+def check_support(cluster: ClusterClient, given: dict[str, Any]) -> None:
+    """Raises Conflict. An older leader would ignore a new setting, and report success."""
+    values = {one.attribute: given[one.name] for one in GROUP_SETTINGS if given[one.name]}
+    level, setting = required_level(GroupSpec(**values))
+    if not level:
+        return
     status = cluster.call(
         admin_pb2.GetStatusRequest(),
         admin_pb2.GetStatusResponse,
         accept=lambda response: response.quorum,
     )
     reachable = [node for node in status.nodes if node.role != "unreachable"]
-    if older := [node.name for node in reachable if node.feature_level < FAILSAFE_LEVEL]:
+    if older := [node.name for node in reachable if node.feature_level < level]:
         raise Conflict(
-            f"failsafe mode needs feature level {FAILSAFE_LEVEL} on every node: upgrade "
+            f"{setting} needs feature level {level} on every node: upgrade "
             f"{join_names(older)}, then try again"
         )
 
@@ -216,8 +220,7 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
     apply_options(request.spec, given)
     cluster = connect(settings)
-    if given["failsafe"]:
-        check_failsafe_support(cluster)
+    check_support(cluster, given)
     settings.show(
         cluster.call(request, admin_pb2.CreateGroupResponse),
         lambda _: change.format_result(f"{group} is created; its first member will be primary."),
@@ -243,8 +246,7 @@ def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **giv
     if not apply_options(types_pb2.GroupSpec(), given):
         raise click.UsageError("Specify at least one setting, for example --lease 3s.")
     cluster = connect(settings)
-    if given["failsafe"]:
-        check_failsafe_support(cluster)
+    check_support(cluster, given)
     current = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(
         name=group, spec=current.spec, generation=current.generation, **change.fields

@@ -1,7 +1,7 @@
 """The rules for taking a slot from an owner that stays starting or failing."""
 
 from coord.core.ids import MonoMs, SlotIndex, Term, WallMs
-from coord.core.planning.ranking import HEALTHY, NO_REPORT, Candidate, why_unfit
+from coord.core.planning.ranking import FAILED, HEALTHY, NO_REPORT, Candidate, why_unfit
 from coord.core.planning.view import View
 from coord.core.serving import owner_serves
 from coord.core.state import Group, Session, Slot
@@ -68,6 +68,14 @@ def may_replace(view: View, group: Group, owner: Session, candidate: Candidate) 
     if own.progress < 0:
         return not (group.data or own.replication or report.progress >= 0)
     return report.progress >= own.progress
+
+
+def describe_release(view: View, slot: Slot) -> str:
+    """The evidence for a slot that its owner releases unasked."""
+    report = view.reports.get(slot.owner, NO_REPORT)
+    failure = report.detail if report.health == FAILED else ""
+    detail = report.not_serving or failure or view.state.sessions[slot.owner].not_serving
+    return f"the owner released the slot{': ' if detail else ''}{detail}"
 
 
 def describe(group: Group, owner: Session, slot: Slot) -> str:

@@ -367,6 +367,9 @@ class Planner:
             released = group.slots[first].release
             cause = released.cause if released else causes[first]
             waited_ms = self._releases.waited_ms(group, causes, view.leases.now_ms)
+            reason = released.reason if released else ""
+            if cause == Cause.RELEASED:
+                reason = not_serving.describe_release(view, group.slots[first])
             # The outage began when the old owner should have served, and did not.
             unserved_ms = not_serving.unserved_ms(view, group.slots[first]) * (cause in OUTAGES)
             reasons.append(
@@ -379,7 +382,7 @@ class Planner:
                         cause,
                         _describe_silence(view, ended, detect_ms),
                         choice,
-                        released.reason if released else "",
+                        reason,
                     ),
                     actor=released.actor if released else actor,
                     verdicts=choice.verdicts[:VERDICTS_RECORDED],
@@ -542,7 +545,6 @@ def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:
     evidence = reason or {
         Cause.EXPIRED: silence,
         Cause.CLOSED: "the member left",
-        Cause.RELEASED: "the owner released the slot",
         Cause.WITNESSED: "the witness on its host saw its processes end",
         Cause.ASSERTED: "an operator asserted that the owner is dead",
     }.get(cause, cause.name.lower())
