@@ -3,6 +3,8 @@
 import asyncio
 import ctypes
 import os
+import pwd
+import resource
 import shutil
 import signal
 from collections import deque
@@ -45,13 +47,24 @@ class Child:
         directory: Path,
         *,
         files: Sequence[int] = (),
+        account: pwd.struct_passwd | None = None,
         on_line: Callable[[str], None] = lambda line: None,
     ) -> Self:
-        """The process inherits the descriptors in `files`. `on_line` gets its output. A program
-        that changes its user is no longer killed with the router. Raises OSError."""
+        """The process inherits the descriptors in `files`. `on_line` gets its output, which is
+        dropped while the router is too slow to read it. A program that changes its user is no
+        longer killed with the router, so root passes `account` instead. Raises OSError."""
         router, prctl = os.getpid(), ctypes.CDLL(None).prctl
+        groups = os.getgrouplist(account.pw_name, account.pw_gid) if account else []
 
-        def die_with_router() -> None:
+        def prepare() -> None:
+            _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+            os.set_blocking(1, False)
+            os.set_blocking(2, False)
+            if account:  # Only now, because the account may be unable to reach `directory`.
+                os.setgroups(groups)
+                os.setgid(account.pw_gid)
+                os.setuid(account.pw_uid)
             prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
             if os.getppid() != router:
                 os._exit(1)
@@ -64,7 +77,7 @@ class Child:
             stderr=asyncio.subprocess.STDOUT,
             pass_fds=files,
             process_group=0,  # Ctrl-C reaches only the router, which stops the proxy in order.
-            preexec_fn=die_with_router,
+            preexec_fn=prepare,
         )
         return cls(process, on_line)
 

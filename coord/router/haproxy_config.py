@@ -73,6 +73,11 @@ def render_config(
         ],
     }
     frontend, backend = sections["frontend callers"], sections[f"backend {BACKEND}"]
+    if settings.delay_ms:
+        frontend += [
+            f"tcp-request inspect-delay {settings.delay_ms}ms",
+            "tcp-request content accept if WAIT_END",
+        ]
     if http:
         unavailable = (
             "status 503 content-type text/plain hdr Retry-After 1 hdr Cache-Control no-store "

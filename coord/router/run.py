@@ -15,6 +15,7 @@ from coord.net.sockets import bind_all, resolve
 from coord.router.child import find_program
 from coord.router.haproxy import HAProxy
 from coord.router.nodes import Nodes
+from coord.router.pgbouncer_config import Configuration
 from coord.router.proxy import Proxy
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
@@ -76,6 +77,8 @@ async def _fail_when_ended(proxy: Proxy) -> None:
 
 async def _prepare_proxy(settings: RouterSettings, listening: ExitStack) -> Callable[[], Proxy]:
     """Returns what creates each proxy process. Raises ConfigError."""
+    if settings.protocol == "postgres":
+        find_program("pgbouncer")
     find_program("haproxy")
     try:
         ips = await resolve(settings.host)
@@ -87,7 +90,13 @@ async def _prepare_proxy(settings: RouterSettings, listening: ExitStack) -> Call
         ) from None
     for listener in listeners:
         listening.enter_context(listener)
-    return lambda: HAProxy(settings, listeners)
+    if settings.protocol != "postgres":
+        return lambda: HAProxy(settings, listeners)
+    from coord.router.pgbouncer import PgBouncer  # It needs psycopg.
+
+    listening.close()  # The port is free, and PgBouncer opens it itself.
+    configuration = Configuration(settings)
+    return lambda: PgBouncer(settings, configuration)
 
 
 def _lock_state(settings: RouterSettings) -> int:

@@ -31,6 +31,12 @@ class RouterSettings:
     """A request fails when it has been held this long."""
     max_connections: int = MAX_CONNECTIONS
     """The most connections of callers, and so the most requests that are held."""
+    auth_file: Path | None = None
+    """For "postgres": callers' names and passwords, in PgBouncer's format."""
+    pgbouncer_config: Path | None = None
+    """For "postgres": further settings of PgBouncer."""
+    delay_ms: int = 0
+    """HAProxy delays each new connection this long. Only `pgbouncer` sets it."""
 
 
 def parse_listen_address(text: str) -> tuple[str, int]:

@@ -20,6 +20,7 @@ PROGRAMS = {
     "haproxy": ("haproxy", "haproxy"),
     "ip": ("ip", "iproute2"),
     "mariadb": ("mariadbd", "mariadb-server"),
+    "pgbouncer": ("pgbouncer", "pgbouncer"),
     "ping": ("ping", "iputils-ping"),
     "postgres": ("initdb", "postgresql"),
     "prometheus": ("prometheus", "prometheus"),

@@ -72,6 +72,18 @@ def parse_hold_timeout(text: str) -> int:
     help="The most connections of callers, which also limits the held requests.",
 )
 @click.option(
+    "--auth-file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="For postgres: the callers' names and passwords, in PgBouncer's format.",
+)
+@click.option(
+    "--pgbouncer-config",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="For postgres: further settings of PgBouncer, such as TLS and pool sizes.",
+)
+@click.option(
     "--id",
     "router_id",
     type=parse_name,
@@ -96,6 +108,8 @@ def router(
     protocol: str,
     hold_timeout: int,
     max_connections: int,
+    auth_file: Path | None,
+    pgbouncer_config: Path | None,
     router_id: str | None,
     state: Path | None,
     no_discover: bool,
@@ -111,9 +125,12 @@ def router(
     Examples:
       coordctl router payments --listen 127.0.0.1:8000
       coordctl router queue --listen '*:5672' --protocol tcp
+      coordctl router orders --listen '*:6432' --protocol postgres --auth-file users.txt
     """
     if sys.platform != "linux":
         raise click.UsageError("coordctl router needs Linux to end the proxy with the router.")
+    if protocol != "postgres" and (auth_file or pgbouncer_config):
+        raise click.UsageError("--auth-file and --pgbouncer-config need --protocol postgres.")
     from coord.router.nodes import Nodes
     from coord.router.run import run_router
 
@@ -127,6 +144,8 @@ def router(
         state=(state or default_state(group, host, port)).absolute(),
         hold_timeout_ms=hold_timeout,
         max_connections=max_connections,
+        auth_file=auth_file,
+        pgbouncer_config=pgbouncer_config,
     )
     endpoints, config = resolve_endpoints(settings)
     tls, token = resolve_credentials(settings, config)

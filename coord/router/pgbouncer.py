@@ -1,0 +1,274 @@
+"""Runs PgBouncer, with HAProxy between it and the primary.
+
+PgBouncer's own commands cannot hold callers through a failover. After one failed login to the
+server, it rejects every transaction of that pool until a login has succeeded, and PAUSE, RELOAD and
+RECONNECT all make a login in progress fail. Only KILL ends a connection that hangs, and it also
+drops the callers that wait. So PgBouncer always connects to HAProxy, which keeps a login waiting
+while there is no server, and can end the connections to a former primary.
+
+That leaves a server that accepts connections but no logins, because it hangs, starts or stops.
+HAProxy delays each login for long enough that the router can probe the server. If the probe fails,
+the router suspends PgBouncer until logins succeed again.
+"""
+
+import asyncio
+import logging
+import os
+import re
+import shutil
+import signal
+import socket
+from collections.abc import Coroutine
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from coord.errors import ConfigError, CoordError, Unavailable
+from coord.net.addresses import join_address
+from coord.router.child import Child, find_program
+from coord.router.haproxy import HAProxy
+from coord.router.pgbouncer_config import LOGIN_HOLD_MS, MAIN_FILE, Configuration
+from coord.router.settings import RouterSettings
+from coord.system.files import write_atomically
+
+try:
+    from coord.router.pgbouncer_console import Console, accepts_logins
+except ImportError as error:
+    raise ConfigError(
+        f"a router for PostgreSQL needs psycopg: {error}", next="pip install 'psycopg[binary]'"
+    ) from None
+
+log = logging.getLogger(__name__)
+
+LOGIN_DELAY_MS: Final = 100
+PROBE_S: Final = 0.7 * LOGIN_DELAY_MS / 1000
+"""A probe that takes longer counts as failed until it ends."""
+FIRST_LOGIN_S: Final = 1.0
+"""The longest time that a pool whose logins fail delays the end of a suspension."""
+MAINTENANCE_S: Final = 0.5
+"""PgBouncer applies its timeouts three times a second."""
+POLL_S: Final = 0.005
+START_TIMEOUT_S: Final = 20.0
+STOP_TIMEOUT_S: Final = 5.0
+
+_LOG_LINE: Final = re.compile(r".*?\[\d+\] (\w+) (.*)")
+
+
+class PgBouncer:
+    """See `proxy.Proxy`. Methods raise OSError or CoordError if PgBouncer or HAProxy fails."""
+
+    def __init__(self, settings: RouterSettings, configuration: Configuration) -> None:
+        self._settings = settings
+        self._configuration = configuration
+        self._directory = settings.state / "pgbouncer"
+        self._console = Console(self._directory, settings.port)
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        behind = replace(
+            settings, protocol="tcp", hold_timeout_ms=LOGIN_HOLD_MS, delay_ms=LOGIN_DELAY_MS
+        )
+        self._haproxy = HAProxy(behind, [self._listener])
+        self._child: Child | None = None
+        self._files: dict[str, bytes] = {}
+        self._timeouts: dict[str, str] = {}
+        """The configured values of the settings that the router changes."""
+        self._address = ""
+        """Empty after `disconnect`."""
+        self._holding = True
+        self._held_until_s = 0.0
+        self._login_began = asyncio.Event()
+        self._probe_s = PROBE_S
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    async def start(self) -> None:
+        await self._haproxy.start()
+        shutil.rmtree(self._directory, ignore_errors=True)
+        self._directory.mkdir(mode=0o700)
+        self._write_files()
+        if account := self._configuration.account:
+            os.chown(self._directory, account.pw_uid, account.pw_gid)
+        command = (find_program("pgbouncer"), MAIN_FILE)
+        self._child = child = await Child.start(
+            command, self._directory, account=account, on_line=self._on_line
+        )
+        async with asyncio.timeout(START_TIMEOUT_S):
+            await self._open_console(child)
+        self._timeouts = {
+            row["key"]: row["value"]
+            for row in await self._console.run("SHOW CONFIG")
+            if row["key"] in ("server_lifetime", "query_wait_timeout")
+        }
+        self._run("files", self._follow_files())
+
+    async def send_to(self, address: str) -> None:
+        if address != self._address:
+            await self.disconnect()
+            # No pooled connection to the former primary may be used again.
+            await self._haproxy.drain()
+        await self._restore("server_lifetime")
+        await self._haproxy.send_to(address)
+        self._address, self._holding = address, False
+        self._run("logins", self._watch_logins(address))
+
+    async def hold(self) -> None:
+        self._holding = True
+        await self._haproxy.hold()
+        # PgBouncer now closes each connection to the server instead of using it again.
+        await self._console.run("SET server_lifetime = 0")
+
+    async def drain(self) -> None:
+        await self.hold()
+        await self._haproxy.drain()
+
+    async def disconnect(self) -> None:
+        await self.hold()
+        if self._address and await self._is_logging_in():  # This login may be ended too.
+            self._tasks["logins"].cancel()
+            await self._suspend()
+            self._run("logins", self._watch_logins(self._address))
+        await self._haproxy.disconnect()
+        self._address = ""
+
+    async def wait(self) -> str:
+        assert self._child is not None
+        own, other = (asyncio.create_task(one.wait()) for one in (self._child, self._haproxy))
+        try:
+            await asyncio.wait((own, other), return_when=asyncio.FIRST_COMPLETED)
+            return own.result() if own.done() else f"its HAProxy ended: {other.result()}"
+        finally:
+            own.cancel()
+            other.cancel()
+
+    async def stop(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        try:
+            if self._child is not None:
+                await self._child.stop(signal.SIGINT, STOP_TIMEOUT_S)
+        finally:
+            self._console.close()
+            self._listener.close()
+            shutil.rmtree(self._directory, ignore_errors=True)  # It has copies of secrets.
+            await self._haproxy.stop()
+
+    async def _open_console(self, child: Child) -> None:
+        while child.running:
+            with suppress(Unavailable):
+                return await self._console.open()
+            await asyncio.sleep(4 * POLL_S)
+        raise ConfigError(f"PgBouncer did not start: {await child.wait()}")
+
+    def _on_line(self, line: str) -> None:
+        match = _LOG_LINE.match(line)
+        level, text = match.groups() if match else ("", line)
+        if "new connection to server" in text:
+            self._login_began.set()
+        log.log(logging.DEBUG if level == "LOG" else logging.WARNING, "PgBouncer: %s", text)
+
+    def _run(self, name: str, work: Coroutine[Any, Any, None]) -> None:
+        """Replaces the background task of this name. If it fails, PgBouncer is ended."""
+        if former := self._tasks.get(name):
+            former.cancel()
+
+        def ended(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and self._child is not None and self._child.running:
+                log.error("cannot steer PgBouncer: %r", task.exception())
+                self._child.send_signal(signal.SIGKILL)
+
+        self._tasks[name] = asyncio.create_task(work)
+        self._tasks[name].add_done_callback(ended)
+
+    async def _restore(self, name: str) -> None:
+        await self._console.run(f"SET {name} = '{self._timeouts[name]}'")
+
+    def _write_files(self) -> bool:
+        """Returns whether any has changed."""
+        files = self._configuration.render(join_address(*self._listener.getsockname()))
+        account = self._configuration.account
+        owner = (account.pw_uid, account.pw_gid) if account else None
+        for name, content in files.items() - self._files.items():
+            write_atomically(self._directory / name, content, owner=owner)
+        before, self._files = self._files, files
+        return files != before
+
+    async def _follow_files(self) -> None:
+        """Loads changed passwords and certificates, but not while that would disturb a login."""
+        reported, changed = "", False
+        while True:
+            await asyncio.sleep(1)
+            try:
+                changed |= self._write_files()
+                reported = ""
+            except (CoordError, OSError) as error:
+                if reported != (reported := str(error)):
+                    log.warning("PgBouncer keeps its files: %s", error)
+            if changed and not (await self._is_logging_in() or self._holding):
+                await self._console.run("RELOAD")
+                changed = False
+
+    async def _is_logging_in(self) -> bool:
+        return any(pool["sv_login"] for pool in await self._console.run("SHOW POOLS"))
+
+    async def _watch_logins(self, address: str) -> None:
+        """Suspends PgBouncer while its logins to the server could fail."""
+        await self._restore("query_wait_timeout")
+        if self._console.suspended:
+            await self._wait_for_server(address)
+        while True:
+            await self._login_began.wait()
+            self._login_began.clear()
+            probe = asyncio.create_task(self._probe(address))
+            await asyncio.wait({probe}, timeout=self._probe_s)
+            if not (probe.done() and probe.result()):
+                await self._suspend()
+                if await probe:
+                    await self._console.resume()
+                else:
+                    await self._wait_for_server(address)
+            # The server can also begin to hang after the probe.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._login_began.wait(), 2 * LOGIN_DELAY_MS / 1000)
+            if not self._holding and await self._is_logging_in():
+                self._login_began.set()
+
+    async def _probe(self, address: str) -> bool:
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        if accepts := await asyncio.to_thread(accepts_logins, address):
+            # A distant or busy server must not cause a suspension at every login.
+            self._probe_s = max(PROBE_S, 2 * (clock() - began_s))
+        return accepts
+
+    async def _wait_for_server(self, address: str) -> None:
+        """Ends the suspension when the server is back, or when callers have been held too long."""
+        try:
+            async with asyncio.timeout_at(self._held_until_s):
+                while self._holding or not await self._probe(address):  # noqa: ASYNC110
+                    await asyncio.sleep(LOGIN_DELAY_MS / 1000)
+        except TimeoutError:
+            # A suspended PgBouncer applies no timeouts, and does not know who has waited how long.
+            await self._console.run("SET query_wait_timeout = '0.001'")
+            await self._console.resume()
+            await asyncio.sleep(MAINTENANCE_S)
+            await self._restore("query_wait_timeout")
+        else:
+            await self._resume_after_logins()
+
+    async def _suspend(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._held_until_s = now_s + self._settings.hold_timeout_ms / 1000
+        await self._console.suspend()
+        self._held_until_s -= max(
+            pool["maxwait"] + pool["maxwait_us"] / 1e6
+            for pool in await self._console.run("SHOW POOLS")
+        )
+
+    async def _resume_after_logins(self) -> None:
+        """The callers that waited before the suspension cause these logins."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_LOGIN_S):
+                while any(  # noqa: ASYNC110
+                    pool["cl_waiting"] and not pool["sv_active"]
+                    for pool in await self._console.run("SHOW POOLS")
+                ):
+                    await asyncio.sleep(POLL_S)
+        await self._console.resume()

@@ -1,0 +1,121 @@
+"""The router's own PostgreSQL connections: to PgBouncer's admin console, and probes."""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import psycopg
+from psycopg import pq
+from psycopg.conninfo import make_conninfo
+from psycopg.rows import dict_row
+
+from coord.errors import Unavailable
+from coord.net.addresses import split_address
+from coord.router.pgbouncer_config import ADMIN
+
+TIMEOUT_S: Final = 10
+
+Row = dict[str, Any]
+T = TypeVar("T")
+
+
+def accepts_logins(address: str) -> bool:
+    """Like pg_isready, which needs no password. Blocks for up to 2 s."""
+    host, port = split_address(address)
+    conninfo = make_conninfo(
+        hostaddr=host,
+        port=port,
+        user="coord-router",
+        dbname="postgres",
+        sslmode="prefer",
+        gssencmode="disable",
+        connect_timeout=2,
+    )
+    return pq.PGconn.ping(conninfo.encode()) not in (pq.Ping.REJECT, pq.Ping.NO_RESPONSE)
+
+
+class Console:
+    """Methods raise Unavailable or TimeoutError, and may be cancelled. Commands run in the order
+    of the calls."""
+
+    def __init__(self, directory: Path, port: int) -> None:
+        self._directory = directory
+        self._port = port
+        self._connection: psycopg.AsyncConnection[Row] | None = None
+        self._lock = asyncio.Lock()
+        self.suspended = False
+
+    async def open(self) -> None:
+        """The connection must stay open: a suspended PgBouncer accepts no new one."""
+        self._connection = await self._in_turn(self._connect)
+
+    def close(self) -> None:
+        if self._connection and not self._lock.locked():
+            self._connection.pgconn.finish()
+
+    async def run(self, command: str) -> list[Row]:
+        return await self._in_turn(lambda: self._execute(command))
+
+    async def suspend(self) -> None:
+        """Stops PgBouncer from reading from callers, except those that wait for a server."""
+        await self._in_turn(self._suspend)
+
+    async def resume(self) -> None:
+        await self._in_turn(self._resume)
+
+    async def _in_turn(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Never cancels `work`: psycopg would pass that on, and PgBouncer treats it as RESUME."""
+
+        async def run() -> T:
+            async with self._lock:
+                try:
+                    return await work()
+                except psycopg.Error as error:
+                    raise Unavailable(f"PgBouncer's admin console: {error}") from None
+
+        task = asyncio.create_task(run())
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        async with asyncio.timeout(TIMEOUT_S):
+            return await asyncio.shield(task)
+
+    async def _execute(self, command: str) -> list[Row]:
+        assert self._connection is not None
+        cursor = await self._connection.execute(command)
+        return await cursor.fetchall() if cursor.description else []
+
+    async def _suspend(self) -> None:
+        if not self.suspended:
+            # The command is answered only when no caller waits, so it gets its own connection.
+            connection = await self._connect()
+            connection.pgconn.send_query(b"SUSPEND")
+            await connection.close()
+            await self._execute("SHOW VERSION")  # PgBouncer has then read the command too.
+            self.suspended = True
+
+    async def _resume(self) -> None:
+        if self.suspended:
+            await self._execute("RESUME")
+            self.suspended = False
+
+    async def _connect(self) -> psycopg.AsyncConnection[Row]:
+        # The directory's own path may be too long for a socket address.
+        directory = os.open(self._directory, os.O_PATH)
+        try:
+            return await psycopg.AsyncConnection.connect(
+                host=f"/proc/self/fd/{directory}",
+                port=self._port,
+                user=ADMIN,
+                dbname=ADMIN,
+                connect_timeout=TIMEOUT_S,
+                # These override PGHOSTADDR, PGOPTIONS and PGTARGETSESSIONATTRS.
+                hostaddr="",
+                options="",
+                target_session_attrs="any",
+                autocommit=True,
+                prepare_threshold=None,
+                row_factory=dict_row,
+            )
+        finally:
+            os.close(directory)

@@ -1,0 +1,296 @@
+"""The router's PgBouncer, steered by hand in front of one real server with two addresses."""
+
+import asyncio
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from coord.errors import ConfigError
+from coord.router.pgbouncer import PgBouncer
+from coord.router.pgbouncer_config import Configuration
+from coord.router.settings import RouterSettings
+from tests.support import pki
+from tests.support.fencing.postgres import program
+from tools.harness.processes import with_descendants
+from tools.polling import eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy", "pgbouncer", "postgres")]
+
+PASSWORD = "only-for-tests"
+ACCOUNT = "postgres" if os.geteuid() == 0 else None
+WHERE = "SELECT host(inet_server_addr())"
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+class Server:
+    def __init__(self, folder):
+        self.folder, self.data, self.port = folder, folder / "data", free_port()
+        self.first, self.second = (f"127.0.0.{n}:{self.port}" for n in (1, 2))
+        self.authority = pki.authority("test")
+        self.run("initdb", "--no-sync", "--auth-local=trust", "--auth-host=scram-sha-256", "-Uroot")
+        leaf = pki.leaf(self.authority)
+        for name, content in (("server.crt", leaf.pem), ("server.key", leaf.key)):
+            (self.data / name).write_bytes(content)
+            (self.data / name).chmod(0o600)
+            if ACCOUNT:
+                shutil.chown(self.data / name, ACCOUNT)
+
+    def run(self, name, *arguments):
+        command = (program(name), "-D", self.data, *arguments)
+        subprocess.run(command, user=ACCOUNT, cwd=self.folder, check=True, capture_output=True)
+
+    def start(self):
+        options = f"-k {self.folder} -p {self.port} -h 127.0.0.1,127.0.0.2 -F -c ssl=on"
+        self.run("pg_ctl", "-l", "log", "-o", options, "start")
+
+    def restart(self, mode="fast"):
+        self.run("pg_ctl", "-m", mode, "stop")
+        self.start()
+
+    def connect(self):
+        dsn = f"host={self.folder} port={self.port} user=root dbname=postgres"
+        return psycopg.connect(dsn, autocommit=True)
+
+    def sql(self, statement):
+        with self.connect() as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchone()[0] if cursor.description else None
+
+    def auth_line(self, user):
+        secret = self.sql(f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
+        return f'"{user}" "{secret}"\n'
+
+
+@pytest.fixture(scope="module")
+def server():
+    # Not pytest's tmp_path, which the server's user cannot enter.
+    with tempfile.TemporaryDirectory(prefix="coord-postgres-") as folder:
+        if ACCOUNT:
+            shutil.chown(folder, ACCOUNT)
+        server = Server(Path(folder))
+        server.start()
+        try:
+            for user in ("shop", "other", "pgbouncer SUPERUSER"):
+                server.sql(f"CREATE ROLE {user} LOGIN PASSWORD '{PASSWORD}'")
+            yield server
+        finally:
+            server.run("pg_ctl", "-m", "immediate", "stop")
+
+
+def make_settings(folder, users="", config="", **more):
+    (folder / "users").write_text(users)
+    (folder / "extra.ini").write_text(f"[pgbouncer]\n{config}")
+    more = {"auth_file": folder / "users", "pgbouncer_config": folder / "extra.ini"} | more
+    return RouterSettings(
+        group="g", id="r", host="127.0.0.1", port=free_port(), state=folder, **more
+    )
+
+
+class Routed(PgBouncer):
+    """Adds a caller's view."""
+
+    async def connect(self, **overrides):
+        login = {"user": "shop", "password": PASSWORD, "dbname": "postgres", "autocommit": True}
+        return await psycopg.AsyncConnection.connect(
+            host="127.0.0.1", port=self._settings.port, **login | overrides
+        )
+
+    async def ask(self, query=WHERE, **overrides):
+        async with await self.connect(**overrides) as connection:
+            return await value(connection, query)
+
+    async def held(self, **overrides):
+        """Starts a caller, and returns its task when it waits in PgBouncer."""
+        before = await self._count_waiting()
+        task = asyncio.create_task(self.ask(**overrides))
+
+        async def waits():
+            return task.done() or await self._count_waiting() > before
+
+        await eventually(waits)
+        assert not task.done(), task
+        return task
+
+    async def _count_waiting(self):
+        return sum(pool["cl_waiting"] for pool in await self._console.run("SHOW POOLS"))
+
+
+async def value(connection, query=WHERE):
+    return (await (await connection.execute(query)).fetchone())[0]
+
+
+@pytest.fixture
+async def start(server, tmp_path):
+    async with AsyncExitStack() as stack:
+
+        async def start(users=None, **more):
+            settings = make_settings(tmp_path, users or server.auth_line("shop"), **more)
+            proxy = Routed(settings, Configuration(settings))
+            stack.push_async_callback(proxy.stop)
+            await proxy.start()
+            return proxy
+
+        yield start
+
+
+async def test_callers_need_a_password_and_never_reach_the_console(server, start, tmp_path):
+    users = f'{server.auth_line("shop")}"pgbouncer" "{PASSWORD}"\n'
+    proxy = await start(users)
+    await proxy.send_to(server.first)
+    assert await proxy.ask("SELECT current_user") == "shop"
+    for login in ({"password": "wrong"}, {"user": "other"}):
+        with pytest.raises(psycopg.OperationalError, match="authentication failed"):
+            await proxy.connect(**login)
+    for user in ("shop", "pgbouncer"):
+        with pytest.raises(psycopg.OperationalError, match=r"not allowed|login rejected"):
+            await proxy.connect(user=user, dbname="pgbouncer")
+    assert (tmp_path / "pgbouncer").stat().st_mode & 0o777 == 0o700
+
+    (tmp_path / "users").write_text(users + server.auth_line("other"))
+    await eventually(lambda: proxy.ask(user="other"), ignoring=(psycopg.OperationalError,))
+
+
+async def test_a_login_with_auth_query_and_tls_is_held_until_a_server_is_known(
+    server, start, tmp_path
+):
+    leaf = pki.leaf(server.authority)
+    for name, content in (("ca", server.authority.pem), ("crt", leaf.pem), ("key", leaf.key)):
+        (tmp_path / name).write_bytes(content)
+    config = """
+        auth_user = pgbouncer
+        client_tls_sslmode = require
+        client_tls_cert_file = crt
+        client_tls_key_file = key
+        server_tls_sslmode = verify-ca
+        server_tls_ca_file = ca
+    """
+    proxy = await start(f'"pgbouncer" "{PASSWORD}"\n', config=config)
+    query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+    tls = {"sslmode": "verify-full", "sslrootcert": str(tmp_path / "ca")}
+    callers = [await proxy.held(query=query, user=user, **tls) for user in ("shop", "other")]
+    await proxy.send_to(server.first)
+    assert await asyncio.gather(*callers) == [True, True]
+    with pytest.raises(psycopg.OperationalError, match=r"not allowed|login rejected"):
+        await proxy.connect(dbname="pgbouncer")
+    assert await proxy.ask() == "127.0.0.1"
+
+
+async def test_a_drain_waits_for_open_transactions_and_a_move_ends_them(server, start):
+    proxy = await start()
+    await proxy.send_to(server.first)
+    async with await proxy.connect() as kept, await proxy.connect() as slow:
+        await slow.execute("BEGIN")
+        assert await value(kept) == "127.0.0.1"
+        await proxy.hold()
+        drain = asyncio.create_task(proxy.drain())
+        await eventually(lambda: count_sessions(server) == 1)
+        caller = await proxy.held()
+        assert await value(slow) == "127.0.0.1"
+        assert not drain.done()
+        await slow.execute("COMMIT")
+        await drain
+        await proxy.send_to(server.first)  # The move was abandoned.
+        assert await caller == "127.0.0.1"
+
+        await slow.execute("BEGIN")
+        await proxy.send_to(server.second)
+        assert await value(kept) == "127.0.0.2"
+        with pytest.raises(psycopg.OperationalError):
+            await slow.execute("COMMIT")
+
+
+def count_sessions(server):
+    return server.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shop'")
+
+
+async def test_callers_wait_while_the_server_rejects_logins(server, start):
+    proxy = await start()
+    await proxy.send_to(server.first)
+    async with await proxy.connect() as kept:
+        with server.connect() as admin:
+            server.run("pg_ctl", "-m", "smart", "--no-wait", "stop")
+            admin.execute(
+                "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                " WHERE usename = 'shop'"
+            )
+            callers = [await proxy.held()]
+            log = server.folder / "log"
+            await eventually(lambda: log.read_text().count("system is shutting down") >= 5)
+            callers += [asyncio.create_task(one) for one in (proxy.ask(), value(kept))]
+        await eventually(lambda: not (server.data / "postmaster.pid").exists())
+        await asyncio.to_thread(server.start)
+        assert await asyncio.gather(*callers) == ["127.0.0.1"] * 3
+
+
+async def test_callers_get_an_error_when_they_were_held_too_long(server, start):
+    proxy = await start(hold_timeout_ms=1000)
+    with pytest.raises(psycopg.OperationalError, match="query_wait_timeout"):
+        await proxy.ask()
+    await proxy.send_to(f"127.0.0.1:{free_port()}")
+    for _ in range(2):
+        with pytest.raises(psycopg.OperationalError, match="query_wait_timeout"):
+            await proxy.ask()
+    await proxy.send_to(server.first)
+    await eventually(proxy.ask, ignoring=(psycopg.OperationalError,))
+
+
+async def test_callers_wait_while_a_standby_has_the_primary_s_address(server, start):
+    proxy = await start()
+    await proxy.send_to(server.first)
+    await proxy.ask()
+    (server.data / "standby.signal").touch()
+    await asyncio.to_thread(server.restart)
+    try:
+        callers = [await proxy.held(query="SELECT pg_is_in_recovery()")]
+        await eventually(lambda: count_sessions(server))
+        await proxy.send_to(server.second)  # This ends the login.
+        callers.append(asyncio.create_task(proxy.ask("SELECT pg_is_in_recovery()")))
+        await eventually(lambda: count_sessions(server) == 2)
+    finally:
+        server.sql("SELECT pg_promote()")
+    assert await asyncio.gather(*callers) == [False, False]
+
+
+async def test_the_end_of_either_process_is_reported(start):
+    before = with_descendants([os.getpid()])
+    proxy = await start()
+    for pid in with_descendants([os.getpid()]) - before:
+        if Path(f"/proc/{pid}/comm").read_text() == "haproxy\n":  # noqa: ASYNC240
+            os.kill(pid, signal.SIGKILL)
+    assert await proxy.wait() == "its HAProxy ended: killed by signal 9"
+
+
+async def test_a_setting_that_pgbouncer_refuses_is_named(start):
+    with pytest.raises(ConfigError, match=r"did not start.*default_pool_sise"):
+        await start(config="default_pool_sise = 5")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"auth_file": None}, "give --auth-file"),
+        ({"auth_file": Path("/nonexistent")}, "cannot read /nonexistent"),
+        ({"config": "auth_type = trust"}, "must be one of"),
+        ({"config": "auth_type = hba"}, "auth_hba_file together"),
+        ({"config": "admin_users = shop"}, "remove admin_users"),
+        ({"config": "[databases]\nx = host=y"}, r"remove \[databases\]"),
+        ({"config": "%include other.ini"}, "NAME = VALUE"),
+        ({"config": "user = root"}, "does not run as root"),
+        ({"config": "server_tls_sslmode = verify-full"}, "use verify-ca"),
+    ],
+)
+def test_unusable_settings_are_refused(tmp_path, arguments, message):
+    with pytest.raises(ConfigError, match=message):
+        Configuration(make_settings(tmp_path, **arguments)).render("127.0.0.1:5432")
