@@ -15,6 +15,9 @@ const PROTO = join(__dirname, '..', '..', 'proto') // Copy coord's proto directo
 const RECONNECT_MS = 100
 const REOPEN_MS = 1000
 const STOP_TIMEOUT_MS = 10000
+const FAILED_MS = 10000 // How long the member takes no slot after it could not serve under a grant.
+const HEALTHY = 1
+const FAILED = 3
 
 const api = grpc.loadPackageDefinition(
   loader.loadSync('coord/api/v1/member.proto', {
@@ -40,16 +43,18 @@ class Member {
    * @param {string} name unique in the group
    * @param {object} options
    * @param {string[]} options.endpoints host:port of the nodes
-   * @param {(term: bigint) => void} [options.onPromote] start working under this term
+   * @param {(term: bigint) => void | Promise<void>} [options.onPromote] start working under this
+   *   term; callers are sent to the member once this resolves. If it fails, the member steps down
    * @param {(term: bigint, why: string) => Promise<void>} [options.onDemote] stop the work; no
    *   other member is promoted before this resolves, as long as the lease is valid
    * @param {string} [options.address] where clients reach the service
    * @param {grpc.ChannelCredentials} [options.credentials] for TLS
    * @param {string} [options.token] from `coordctl token`
-   * @param {(error: Error) => void} [options.onError] a stream or joining failed; it is retried
+   * @param {(error: Error) => void} [options.onError] a stream, joining or onPromote failed; it is
+   *   retried
    */
   constructor (group, name, options) {
-    this.registration = { group, member: name, address: options.address || '' }
+    this.registration = { group, member: name, address: options.address || '', reports_serving: true }
     this.endpoints = options.endpoints
     this.credentials = options.credentials || grpc.credentials.createInsecure()
     this.metadata = new grpc.Metadata()
@@ -59,12 +64,16 @@ class Member {
     this.onDemote = options.onDemote || (async () => {})
     this.session = null
     this.term = 0n // The term held now, or 0.
+    this.servingTerm = 0n // The newest term for which onPromote has resolved.
+    this.starting = null // The latest onPromote call.
+    this.failure = { until: 0, why: '' }
     this.releasedTerm = 0n // The newest term that this member must not accept again.
     this.deadline = 0
     this.sequence = 0
     this.sent = new Map() // Sequence -> when it was sent.
     this.index = -1n
     this.grantedTerm = 0n // The term that the server has granted, or 0.
+    this.highestTerm = 0n // The highest term that it has ever granted to this member.
     this.stopping = null // The pending onDemote call.
     this.stopBy = 0 // When that call should have ended.
     this.attempts = 0
@@ -122,8 +131,10 @@ class Member {
     } else if (this.stream && !(this.stopping && at > this.stopBy)) { // Stuck work: let the session expire.
       this._release()
       this.sent.set(++this.sequence, at) // Rule 3: a sequence is never used twice.
-      const taken = this.term ? [{ slot: 0, term: String(this.term) }] : []
-      const beat = { session_id: this.session, sequence: this.sequence, health: 1, taken }
+      const serving = this.term && this.term === this.servingTerm
+      const taken = serving ? [{ slot: 0, term: String(this.term) }] : []
+      const health = at < this.failure.until ? { health: FAILED, detail: this.failure.why } : { health: HEALTHY }
+      const beat = { session_id: this.session, sequence: this.sequence, taken, ...health }
       this._send({ beats: { beats: [beat] } })
     }
     const remaining = this.term ? this.deadline - at : Infinity
@@ -182,6 +193,11 @@ class Member {
     this.index = BigInt(index || 0)
     this.grantedTerm = owned && owned.length ? BigInt(owned[0].term) : 0n
     if (this.term && this.grantedTerm !== this.term) this._demote('another member is primary')
+    if (this.grantedTerm && this.grantedTerm < this.highestTerm) {
+      this._fail(`it refuses term ${this.grantedTerm}, because it has seen term ${this.highestTerm}`)
+    } else if (this.grantedTerm) {
+      this.highestTerm = this.grantedTerm
+    }
   }
 
   _releaseRequested ({ session_id: session, slot_term: { term } }) {
@@ -207,9 +223,23 @@ class Member {
   _promote (at) {
     // Rule 6: never accept a released term, or a new one before the previous work has stopped.
     if (this.term || this.stopping || this.grantedTerm <= this.releasedTerm || at >= this.deadline) return
-    this.term = this.grantedTerm
-    this.onPromote(this.term)
-    this._sendHeartbeat() // Confirms the term to the server.
+    if (at < this.failure.until) return
+    const term = this.term = this.grantedTerm
+    this.starting = (async () => this.onPromote(term))().then(() => {
+      this.servingTerm = term
+      if (this.term === term) this._sendHeartbeat() // Tells the server that this member serves.
+    }, (error) => {
+      this.onError(error)
+      if (this.term === term) this._fail(`onPromote failed: ${error}`)
+    })
+  }
+
+  /** Gives the slot back, and reports the member as failed so that another one is chosen. */
+  _fail (why) {
+    const repeated = now() < this.failure.until
+    this.failure = { until: now() + FAILED_MS, why }
+    this._demote(why)
+    if (!repeated) this._sendHeartbeat()
   }
 
   _demote (why) {
@@ -219,7 +249,7 @@ class Member {
     if (!this.term) return this._release() // No work was started under it.
     this.term = 0n // isPrimary() turns false before the work is stopped.
     this.stopBy = now() + STOP_TIMEOUT_MS
-    this.stopping = Promise.resolve(this.onDemote(term, why)).then(() => {
+    this.stopping = Promise.all([this.starting, this.onDemote(term, why)]).then(() => {
       this.stopping = null
       this._release()
       if (!this.leaving) this._promote(now())

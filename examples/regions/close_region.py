@@ -58,7 +58,7 @@ class Caller:
 
     async def _request(self) -> str:
         primary = await self._client.primary(self._service)
-        if primary is None:
+        if primary is None or primary.state != "serving":
             return ""
         reader, writer = await asyncio.open_connection(*primary.address.split(":"))
         try:

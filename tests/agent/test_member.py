@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+import coord
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
@@ -95,3 +96,27 @@ async def test_the_condition_reads_the_lease_clock_directly(cluster, tmp_path):
         clock.skipped_ms = 60_000
         condition = agent.condition()
         assert not any((condition.serving, condition.leader, condition.replica))
+
+
+async def test_a_database_that_cannot_commit_does_not_serve(cluster, tmp_path):
+    driver = FakeDriver()
+    driver.not_serving = "it waits for a standby"
+    async with (
+        running(cluster, tmp_path, driver, SystemClock()) as agent,
+        coord.Client(cluster.endpoints) as client,
+    ):
+
+        async def shows(state, detail):
+            primary = await client.primary(agent._settings.member.group)
+            return primary and (primary.state, primary.state_detail) == (state, detail)
+
+        await eventually(lambda: agent.condition().leader and agent.condition().running)
+        await eventually(lambda: shows("starting", "it waits for a standby"))
+        assert not agent.condition().serving
+        driver.not_serving = ""
+        driver.on_change()
+        await eventually(lambda: shows("serving", ""))
+        assert agent.condition().serving
+        driver.problem = "the disk is full"
+        await eventually(lambda: shows("failing", "the disk is full"))
+        assert not agent.condition().serving

@@ -3,15 +3,18 @@
 import asyncio
 import re
 import shutil
+import signal
 import subprocess
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 
+import coord
 from coord.daemon.local import LocalCluster, spawn
 from tests.support.cluster.routes import ROUTES, open_route
 from tests.support.requirements import unavailable
+from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -106,3 +109,52 @@ async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) 
         member.terminate()
         await wait_for_output(member, "no longer primary: leaving")
         await wait_for_output(watch, "no primary")
+
+
+SLOW_START = """
+const { endpoints } = require('./environment')
+const { Member } = require('./member')
+new Member('payments', process.argv[2], {
+  endpoints,
+  onPromote: (term) => new Promise((resolve, reject) => {
+    process.once('SIGUSR2', resolve)
+    process.once('SIGHUP', () => reject(new Error('no cache')))
+    console.log(`starting, term ${term}`)
+  })
+})
+"""
+
+
+async def test_a_javascript_member_serves_when_its_start_has_succeeded(
+    tmp_path: Path, example: Path
+) -> None:
+    program = example / "slow.js"
+    program.write_text(SLOW_START)
+    async with (
+        LocalCluster(tmp_path / "nodes", nodes=1) as cluster,
+        coord.Client(cluster.endpoints) as client,
+        AsyncExitStack() as stack,
+    ):
+
+        async def start(name: str) -> asyncio.subprocess.Process:
+            log = tmp_path / f"{name}.log"
+            process = await spawn(
+                NODE, str(program), name, log=log, pipe=True, endpoints=cluster.endpoints
+            )
+            stack.push_async_callback(process.wait)
+            stack.callback(process.kill)
+            return process
+
+        async def shows(member: str, state: str) -> bool:
+            primary = await client.primary("payments")
+            return primary is not None and (primary.member, primary.state) == (member, state)
+
+        first = await start("a")
+        await wait_for_output(first, "starting")
+        second = await start("b")
+        assert await shows("a", "starting")
+        first.send_signal(signal.SIGHUP)
+        await wait_for_output(second, "starting")
+        assert await shows("b", "starting")
+        second.send_signal(signal.SIGUSR2)
+        await eventually(lambda: shows("b", "serving"))
