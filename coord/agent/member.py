@@ -258,6 +258,7 @@ class ManagedMember:
             if self._database is None:
                 self.resumed.set()
             await stop.wait()
+            await self._membership.drain_routers()
             log.info("leaving the group: stopping the program")
             # Keep the lease until the program has exited, so that no other member is promoted
             # before then.

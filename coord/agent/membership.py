@@ -118,6 +118,9 @@ class GroupMembership:
         self.member.set_update_callback(self._handle_update)
         self.member.set_drill_handler(self._run_drill)
 
+    async def drain_routers(self) -> None:
+        await self.member._drain_routers()
+
     async def leave(self) -> None:
         await self.member.__aexit__(None, None, None)
 

@@ -159,6 +159,8 @@ class Member(MemberAliases):
         self._start_lock = asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._left_block = False
+        self._block_failed = False
+        """An error ended the `with` block, so a successor should not wait for routers."""
         self.pool_factory = self._create_pool
         """Creates the member's connections. `SharedConnection` replaces it."""
         self._open_request = member_pb2.Open(
@@ -270,7 +272,7 @@ class Member(MemberAliases):
     async def step_down(self, slot: int = 0) -> None:
         """Gives up a slot in favour of another eligible member. Returns once the work has stopped
         and the release is queued; in a callback or the work, it does not wait. Does nothing unless
-        this member is primary."""
+        this member is primary. The group's routers, if any, drain first."""
         if self.is_primary(slot):
             await self._require_runner().step_down(slot)
 
@@ -330,7 +332,7 @@ class Member(MemberAliases):
             if self._closing is not None and not self._closing.done():
                 await asyncio.wait({self._closing})
             if self._runner is None or self._runner.closed:
-                self._closing, self._left_block = None, False
+                self._closing, self._left_block, self._block_failed = None, False, False
                 try:
                     await self._join()
                 except BaseException:
@@ -340,7 +342,7 @@ class Member(MemberAliases):
     async def close(self) -> None:
         """Stops the work and leaves the group, so that a standby need not wait for the lease to
         end. May be called repeatedly, and before `start`. It continues if the caller is cancelled.
-        In a callback or the work, it does not wait."""
+        In a callback or the work, it does not wait. The group's routers, if any, drain first."""
         runner = self._runner
         if runner is not None and runner.ownership.inherited:
             return  # The session belongs to the parent process.
@@ -363,7 +365,7 @@ class Member(MemberAliases):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._left_block = True
+        self._left_block, self._block_failed = True, isinstance(error, Exception)
         await self.close()
 
     async def _join(self) -> None:
@@ -405,11 +407,17 @@ class Member(MemberAliases):
         if runner is None or runner.closed:
             return
         try:
+            if not self._block_failed:
+                await self._drain_routers()
             await runner.leave()
         finally:
             await runner.close()
             fork.note_closed(self)
         await self._registration.wait_saved()
+
+    async def _drain_routers(self) -> None:
+        """The first step of leaving. The agent takes it before it stops its program."""
+        await self._require_runner().handover.drain(leaving=True)
 
     def _describe_process(self) -> str:
         return f"{socket.gethostname()} pid {os.getpid()}"

@@ -24,6 +24,7 @@ from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
+from coord.client.handover import Handover
 from coord.client.joining import Joiner
 from coord.client.ownership import Ownership
 from coord.client.records import HEALTH, Grant, Primary
@@ -47,6 +48,7 @@ from coord.client.session import (
 )
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
+from coord.core.state import ROUTED_SLOT
 from coord.interfaces import Clock, MemberMs
 from coord.logqueue import sdk_logger
 
@@ -113,6 +115,7 @@ class SessionRunner:
             leaving=lambda: self.leaving,
         )
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
+        self.handover = Handover(self._tracker, pool.clock, self.changes, self._streams.send)
         self._failsafe = FailsafeRunner(
             open_request.group,
             open_request.member,
@@ -212,7 +215,11 @@ class SessionRunner:
             only_slot = len(self.ownership.terms()) == 1
             self.fail_slot(slot, "its callback or work stepped down", unhealthy=only_slot)
         else:
-            self._run_actions(self._tracker.step_down(self._now(), slot))
+            try:
+                if slot == ROUTED_SLOT and self.callbacks.caller is None:
+                    await self.handover.drain(leaving=False)
+            finally:
+                self._run_actions(self._tracker.step_down(self._now(), slot))
         if self.callbacks.caller is None:
             await self.changes.until(lambda: slot not in self._tracker.stopping or self.closed)
         else:
@@ -388,6 +395,8 @@ class SessionRunner:
                 roles = response.roles
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
+                if roles.session_id == tracker.session:
+                    self.handover.drain_timeout_ms = _ms(roles.drain_timeout)
                 owned = {entry.slot: entry.term for entry in roles.owned}
                 view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
                 actions = tracker.roles(
@@ -404,6 +413,8 @@ class SessionRunner:
             case "release_requested":
                 request = response.release_requested
                 slot, term = request.slot_term.slot, request.slot_term.term
+                if self.handover.take_request(slot, term):
+                    return
                 timeout_ms = _ms(request.timeout)
                 self._run_actions(
                     tracker.release_requested(

@@ -266,6 +266,7 @@ class Member(SyncMemberAliases):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        self._member._block_failed = isinstance(error, Exception)
         self.close()
 
     async def _close(self) -> None:

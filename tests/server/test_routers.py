@@ -1,13 +1,22 @@
 """Routers' registrations, and the wait for them before a planned move."""
 
 import asyncio
+from dataclasses import replace
 
 import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.cli.commands.status import format_status
-from coord.core.commands import DeleteGroup, Ending, Renew, ReportRouter, SetDrain, Transfer
+from coord.core.commands import (
+    DeleteGroup,
+    Ending,
+    Renew,
+    ReportRouter,
+    SetDrain,
+    SetPause,
+    Transfer,
+)
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.routers import ROUTERS_MAX
 from coord.core.planning import requests
@@ -274,3 +283,46 @@ def test_a_drain_is_abandoned_if_no_successor_remains():
     assert slot_state(node.slot) is SlotState.DRAINING
     node.close("b")
     assert (slot_state(node.slot), node.asked) == (SlotState.SERVING, [])
+
+
+@pytest.mark.parametrize("state", [{"starting": True}, {"not_serving": True}])
+def test_a_move_from_an_owner_that_does_not_serve_waits_for_no_router(state):
+    node = Node("r1")
+    group = node.state.groups["g"]
+    node.state.groups["g"] = replace(group, slots=(replace(node.slot, **state),))
+    node.switch()
+    assert len(node.asked) == 1
+
+
+# ---- moves that the owner begins ----
+
+
+async def test_an_owner_learns_of_routers_and_can_ask_for_a_drain(serving):
+    async with serving(Node(members="")) as env:
+        stream = env.connect()
+        session = (await stream.join("g", "a")).session_id
+        await report(env)
+        while not (await stream.read("roles")).HasField("drain_timeout"):
+            pass
+        term = env.node.slot.term
+        await env.members.Heartbeat(
+            member_pb2.HeartbeatRequest(handover={"session_id": session, "term": term + 1})
+        )
+        assert env.node.slot.release is None
+        await stream.send(handover={"session_id": session, "term": term, "leaving": True})
+        await eventually(lambda: env.node.slot.release)
+        assert env.node.asked == []
+        await report(env, drained_term=term)
+        assert (await stream.read("release_requested")).slot_term.term == term
+
+
+async def test_an_owner_that_leaves_a_paused_group_gets_no_successor(serving):
+    async with serving(Node("r1")) as env:
+        node = env.node
+        node.apply(SetPause(request_id="", group="g", paused=True))
+        handover = {"session_id": node.state.session_of("g", "a").id, "term": 1, "leaving": True}
+        await env.members.Heartbeat(member_pb2.HeartbeatRequest(handover=handover))
+        node.pass_with_routers(DRAIN_TIMEOUT_MS)
+        node.close("a")
+        assert slot_state(node.slot) is SlotState.VACANT
+        assert "the member left; router r1 did not drain" in node.state.history["g"][-1].evidence

@@ -148,22 +148,13 @@ class SessionCommands:
             await self.find(opening.resume, timeout_ms)
 
     async def hand_over(self, request: member_pb2.Handover) -> None:
-        """Starts a planned move at the owner's request, unless one is in progress. The causes are
-        those of a release or close without it, so the same rules choose the successor. Raises as
-        `release`."""
+        """Starts a planned move at the owner's request. Raises as `release`."""
         session = await self._require_session(SessionId(request.session_id))
-        slot = self._coordinator.state.groups[session.group].slots[ROUTED_SLOT]
-        if (slot.owner, slot.term) != (session.handle, request.term) or slot.release is not None:
-            return
-        command = AskRelease(
-            request_id=f"member/{self._rng.token(12).hex()}",
-            asked=(AskedRelease(group=session.group, slot=ROUTED_SLOT, term=slot.term),),
-            cause=Cause.CLOSED if request.leaving else Cause.RELEASED,
-            reason="the member left" if request.leaving else "the owner released the slot",
-            at_ms=self._now_ms(),
-        )
-        with suppress(Conflict):  # Another request came first, or the term has ended.
-            await self._coordinator.submit(command, timeout_ms=session.ttl_ms)
+        request_id = f"member/{self._rng.token(12).hex()}"
+        state = self._coordinator.state
+        if command := handover_command(state, session, request, request_id, self._now_ms()):
+            with suppress(Conflict):  # Another request came first, or the term has ended.
+                await self._coordinator.submit(command, timeout_ms=session.ttl_ms)
 
     async def release(self, request: member_pb2.Released) -> None:
         """Releases slots on which the member has stopped work. Raises SessionLost, Unavailable and
@@ -335,6 +326,23 @@ class SessionCommands:
         if found is None:
             raise SessionLost("the session has already ended; there is nothing to release")
         return found
+
+
+def handover_command(
+    state: State, session: Session, request: member_pb2.Handover, request_id: str, at_ms: WallMs
+) -> AskRelease | None:
+    """None if the term is over or a move is in progress. The causes are those of a release or close
+    without this request, so the same rules choose the successor."""
+    slot = state.groups[session.group].slots[ROUTED_SLOT]
+    if (slot.owner, slot.term) != (session.handle, request.term) or slot.release is not None:
+        return None
+    return AskRelease(
+        request_id=request_id,
+        asked=(AskedRelease(group=session.group, slot=ROUTED_SLOT, term=slot.term),),
+        cause=Cause.CLOSED if request.leaving else Cause.RELEASED,
+        reason="the member left" if request.leaving else "the owner released the slot",
+        at_ms=at_ms,
+    )
 
 
 def with_lease(refusal: AlreadyExists, state: State, opening: Opening) -> AlreadyExists:

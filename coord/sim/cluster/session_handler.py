@@ -17,7 +17,7 @@ from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
-from coord.server.member.sessions import is_same_process, with_lease
+from coord.server.member.sessions import handover_command, is_same_process, with_lease
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
@@ -65,6 +65,14 @@ class SessionHandler(MemberStream):
                 self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
             case "failsafe" if handle := handles.get(SessionId(request.failsafe.session_id)):
                 self._report_failsafe(self._node.replica.state.sessions[handle], request.failsafe)
+            case "handover" if handle := handles.get(SessionId(request.handover.session_id)):
+                self._hand_over(self._node.replica.state.sessions[handle], request.handover)
+
+    def _hand_over(self, session: Session, request: member_pb2.Handover) -> None:
+        replica, request_id = self._node.replica, f"member/{self._rng.token(12).hex()}"
+        now_ms = replica.cluster_clock.now_ms()
+        if command := handover_command(replica.state, session, request, request_id, now_ms):
+            self._node.submit(request_id, command, lambda _: None, session.ttl_ms)
 
     def _report_failsafe(self, session: Session, report: failsafe_pb2.FailsafeReport) -> None:
         request_id = f"member/{self._rng.token(12).hex()}"
