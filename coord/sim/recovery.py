@@ -7,6 +7,7 @@ from coord.client.joining import RESUME_TIMEOUT_MS
 from coord.core.ids import SlotIndex
 from coord.core.planning.ranking import Report
 from coord.core.planning.requests import failover
+from coord.core.planning.routers import DRAIN_TIMEOUT_MS
 from coord.core.state import FailoverMode, Group
 from coord.errors import Rejected
 from coord.sim.cluster.identity import SPARE
@@ -29,6 +30,7 @@ def recovery_timeout_ms(sim: FaultContext) -> float:
     lease_ms = max(longest_ms, 5000 * sim.options.time_scale)
     release_ms = max(plan.spec.release_timeout_ms for plan in sim.options.groups)
     allowed_ms = 20 * sim.options.engine.election_max_ms + 4 * lease_ms + 2 * release_ms
+    allowed_ms += DRAIN_TIMEOUT_MS
     allowed_ms += max(plan.spec.hold_ms for plan in sim.options.groups)
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.

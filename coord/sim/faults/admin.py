@@ -14,13 +14,14 @@ from coord.core.commands import (
     PutAppointment,
     PutGroup,
     RemoveMember,
+    ReportRouter,
     SetDrain,
     SetPause,
 )
-from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
+from coord.core.ids import GroupName, MemberId, SlotIndex, Term, WallMs
 from coord.core.planning.requests import failover, switchover
 from coord.core.schedule import Appointment
-from coord.core.state import Outcome
+from coord.core.state import SERVING_LEVEL, Outcome, Router
 from coord.errors import CoordError, OutcomeUnknown, Rejected
 from coord.node.leader import LeaderPhase
 from coord.sim.cluster.member import ZONES
@@ -90,6 +91,28 @@ def operator_moves_a_slot(sim: FaultContext) -> str:
         return ""
     submit(sim, command)
     return f"an operator moves {name}/{slot}"
+
+
+def routers_drain_slowly(sim: FaultContext) -> str:
+    """Two routers register, and a move follows. Each then drains, leaves or just expires."""
+    leader, name = sim.leader(), _pick_group(sim)
+    if leader is None or leader.replica.state.feature_level < SERVING_LEVEL:
+        return ""
+    state = leader.replica.state
+    term = state.groups[name].slots[0].term if name in state.groups else Term(0)
+    for router in (Router(id="r1"), Router(id="r2")):
+        first = ReportRouter(request_id=sim.request_id("router"), group=name, router=router)
+        submit(sim, first)
+        last = replace(
+            first,
+            request_id=sim.request_id("router"),
+            drained_term=term,
+            leave=sim.rng.happens(0.3),
+        )
+        if sim.rng.happens(0.7):
+            sim.later(0.3, 2, partial(submit, sim, last))
+    sim.later(0.1, 0.3, partial(operator_moves_a_slot, sim))
+    return f"routers register for {name}"
 
 
 def operator_pauses(sim: FaultContext) -> str:
@@ -319,4 +342,5 @@ ADMIN_FAULTS: dict[Fault, float] = {
     operator_removes_a_member: 1,
     operator_transfers_leadership: 1,
     operator_schedules_an_operation: 0.5,
+    routers_drain_slowly: 1,
 }
