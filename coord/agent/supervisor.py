@@ -247,8 +247,8 @@ class Supervisor:
         if fault := self.tolerated or self._address_fault:
             return fault
         causes = self._pending_causes() if self.phase == Phase.STARTING else ""
-        if self._restart_reason:
-            return "; ".join(filter(None, (f"restarting: {self._restart_reason}", causes)))
+        if reason := self._restart_reason:
+            return f"restarting: {reason}" + ("" if reason.endswith(causes) else f"; {causes}")
         return f"the program is starting: {causes}" if causes else ""
 
     @property
@@ -322,7 +322,9 @@ class Supervisor:
         """
         self._until_ms, self.lease_ms = now + left_ms, lease_ms
         self.active_grant = self._prepared = handoff.working
-        self._demotion_due, self._failures = handoff.undemoted, handoff.failures
+        self._failures = handoff.failures
+        # Not `handoff.undemoted`: the reload may have added or removed the hook.
+        self._demotion_due = bool(handoff.working) and RoleChange.DEMOTE in self.rules.role_changes
         if handoff.began:
             self.phase = Phase.READY if handoff.ready else Phase.STARTING
             self._serving, self._followed = handoff.serving, handoff.followed

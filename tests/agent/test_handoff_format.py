@@ -36,6 +36,8 @@ OPTIONAL = {
     "settings": {"session": "ab12", "values": {"member.priority": "0"}},
     "failsafe": {"primary": None, "promotable": ["b"]},
     "replication": int(ReplicationState.STARTING),
+    "pause": {"http": "check 'http' failed 3 times: status 500"},
+    "virtual_ip": {"addresses": [["10.0.0.100/24", "eth0"]], "hooks": None},
 }
 
 

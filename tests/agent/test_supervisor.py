@@ -20,7 +20,14 @@ from coord.agent.actions import (
     Stopped,
     WriteLog,
 )
-from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
+from coord.agent.supervisor import (
+    ADDRESS_CHECK,
+    CheckRule,
+    Phase,
+    Rules,
+    Supervisor,
+    SupervisorHandoff,
+)
 
 LEASE_MS = 3000
 FIRST, SECOND = Grant(0, 1), Grant(0, 2)
@@ -118,6 +125,18 @@ def test_the_next_agent_restarts_a_program_that_exited_during_the_handoff() -> N
     successor.promoted(harness.now, FIRST)
     successor.joined(harness.now)
     assert Start(FIRST) in successor.exited(harness.now, "killed by SIGKILL")
+
+
+@pytest.mark.parametrize("added", [True, False])
+def test_a_reload_may_add_or_remove_on_demote(added):
+    hook, none = frozenset({RoleChange.DEMOTE}), frozenset()
+    harness = primary(role_changes=none if added else hook)
+    successor = Supervisor(Rules(role_changes=hook if added else none))
+    successor.resume(harness.now, harness.supervisor.handoff(), left_ms=LEASE_MS, lease_ms=LEASE_MS)
+    successor.promoted(harness.now, FIRST)
+    successor.joined(harness.now)
+    expected = ChangeRole(RoleChange.DEMOTE, FIRST) if added else Stop("it is no longer primary")
+    assert successor.demoted(harness.now, FIRST) == [expected]
 
 
 def test_there_is_no_handoff_state_during_a_demotion() -> None:
@@ -332,6 +351,88 @@ def test_a_failed_host_check_causes_a_step_down_without_a_restart() -> None:
     assert ReportHealth(True) not in harness.done
     harness.do("checked", "gateway", True)
     assert ReportHealth(True) in harness.done
+
+
+@pytest.mark.parametrize(("host", "consequence"), [(False, Stop), (True, StepDown)])
+def test_a_failed_check_has_consequences_only_after_a_pause(host, consequence):
+    harness = primary(checks={"it": CheckRule(fall=2, host=host)})
+    supervisor = harness.supervisor
+    harness.do("checked", "it", True)
+    harness.do("set_paused", True)
+    for passed in (False, False, True, False, False, False):
+        assert harness.do("checked", "it", passed, "status 500") == []
+        assert supervisor.serves(harness.now) == (not supervisor.not_serving)
+    assert supervisor.not_serving == "check 'it' failed 2 times: status 500"
+    assert not any(isinstance(action, ReportHealth) for action in harness.done)
+    assert harness.do("set_paused", False) == []  # The maintenance may have just ended.
+    assert [type(one) for one in harness.do("checked", "it", False)] == [consequence]
+
+
+def test_a_paused_standby_with_a_failed_check_runs_on_but_is_unhealthy():
+    harness = Harness(checks={"it": CheckRule(fall=1)})
+    harness.do("started")
+    harness.do("checked", "it", True)
+    harness.do("set_paused", True)
+    assert harness.do("checked", "it", False, "no") == []
+    assert harness.done[-1] == ReportHealth(False, "check 'it' failed 1 times: no")
+    assert harness.supervisor.role == "none"
+    assert harness.supervisor.handoff() is not None
+    harness.do("checked", "it", True)
+    assert harness.done[-1] == ReportHealth(True)
+
+
+def test_a_pause_suspends_the_start_timeout_but_not_the_lease():
+    harness = primary(always=False, checks={"it": CheckRule()}, start_timeout_ms=100)
+    harness.do("set_paused", True)
+    assert harness.wait(1000) == []
+    assert harness.wait(LEASE_MS) == [Stop("it is no longer primary")]
+
+    harness = primary(always=False, checks={"it": CheckRule()}, start_timeout_ms=100)
+    harness.do("set_paused", True)
+    harness.wait(1000)
+    assert "not ready within 100 ms" in harness.do("set_paused", False)[0].reason
+
+
+def test_a_host_check_that_finishes_before_the_next_agent_has_joined_stops_nothing():
+    harness = primary(always=False, checks={"gateway": CheckRule(host=True)})
+    assert resumed(harness).checked(harness.now, "gateway", True) == []
+
+
+def with_address(**rules):
+    harness = primary(checks={ADDRESS_CHECK: CheckRule(host=True)}, **rules)
+    assert harness.supervisor.holding == FIRST
+    assert harness.supervisor.not_serving == "the virtual IP is being added"
+    assert not harness.supervisor.serves(harness.now)
+    harness.do("addresses_checked", FIRST, "")
+    assert harness.supervisor.serves(harness.now)
+    return harness
+
+
+def test_the_address_is_removed_after_the_program_has_stopped_and_before_the_slot_moves():
+    harness = with_address(always=False)
+    harness.do("demoted", FIRST)
+    assert harness.supervisor.holding == FIRST
+    assert harness.do("addresses_removed") == []  # From before the address was added.
+    assert harness.exit() == []
+    assert harness.supervisor.holding is None
+    assert harness.kill_at_ms is not None
+    assert harness.do("addresses_removed") == [Stopped()]
+
+
+def test_a_hung_hook_does_not_keep_the_address_beyond_the_lease():
+    harness = with_address(role_changes=frozenset({RoleChange.DEMOTE}))
+    harness.do("demoted", FIRST)
+    harness.wait(harness.supervisor.wake_at(harness.now) - harness.now)
+    assert harness.supervisor.holding is None
+    assert harness.now < harness.kill_at_ms
+
+
+def test_a_member_that_cannot_add_the_address_does_not_serve_and_steps_down():
+    harness = with_address()
+    assert harness.do("addresses_checked", FIRST, "eth0 is down") == []
+    assert harness.supervisor.not_serving == "eth0 is down"
+    harness.do("addresses_checked", FIRST, "eth0 is down")
+    assert harness.do("addresses_checked", FIRST, "eth0 is down") == [StepDown(0)]
 
 
 @pytest.mark.parametrize("seed", range(60))

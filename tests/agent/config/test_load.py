@@ -216,3 +216,36 @@ def test_mariadb_binaries_are_not_accepted_as_mysql(load_member: Loader, tmp_pat
         (tmp_path / theirs).symlink_to(ours)
     with pytest.raises(ConfigError, match=r"the table is called \[mariadb\]"):
         load_member(f'{MEMBER}[mysql]\nprograms = "{tmp_path}"\n')
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ('interface = "eth0"', "address.* is missing"),
+        ('address = "fd00::9/64"', "must name a network interface"),
+        ('address = "db.example"', "is not an IP address"),
+        ('address = "10.0.0.255/24"', "cannot be a host's address"),
+        ('address = "fe80::1/64"', "cannot be a host's address"),
+        ('address = ["fd00::9/64", "fd00::9"]', "lists an address twice"),
+        (
+            'address = "fd00::9"\n[hooks]\non_demote = "sh virtual-ip del fd00::9/64 eth0"',
+            "the hooks also move fd00::9",
+        ),
+    ],
+)
+def test_a_bad_virtual_ip_is_refused(load_member: Loader, text: str, error: str) -> None:
+    with pytest.raises(ConfigError, match=error):
+        load_member(f"{MEMBER}[virtual_ip]\n{text}", "true")
+
+
+@pytest.mark.parametrize(
+    ("url", "ca", "error"),
+    [
+        ("https://a", "missing.crt", "does not exist"),
+        ("https://a", "agent.toml", "holds no certificate"),
+        ("http://a", "agent.toml", "has no effect"),
+    ],
+)
+def test_a_bad_ca_of_a_check_is_refused(load_member: Loader, url: str, ca: str, error: str) -> None:
+    with pytest.raises(ConfigError, match=error):
+        load_member(f'{MEMBER}[[check]]\nkind = "http"\nurl = "{url}"\nca = "{ca}"', "true")

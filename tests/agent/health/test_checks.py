@@ -3,6 +3,8 @@
 import asyncio
 import signal
 import socket
+import ssl
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import grpc
@@ -10,10 +12,11 @@ import pytest
 from aiohttp import web
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
-from coord.agent.health.checks import Checks
+from coord.agent.health.checks import BODY_MAX, Checks
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.linux import describe_exit
 from coord.agent.settings import Check, CheckKind
+from tests.support import pki
 
 
 class NoProcesses:
@@ -57,7 +60,7 @@ async def test_a_tcp_check_needs_an_open_port() -> None:
         assert await run_check(CheckKind.TCP, address) == (True, "")
     passed, reason = await run_check(CheckKind.TCP, address)
     assert not passed
-    assert "refused" in reason or "Connect" in reason
+    assert "Connection refused" in reason
 
 
 @pytest.mark.parametrize(
@@ -85,6 +88,72 @@ async def test_an_http_check_compares_status_and_body(
     host, port = runner.addresses[0]
     assert await run_check(CheckKind.HTTP, f"http://{host}:{port}{path}", **options) == result
     await runner.cleanup()
+
+
+@asynccontextmanager
+async def responding(*parts, tls=None):
+    """The address of a server that sends its response in these parts."""
+
+    async def respond(reader, writer):
+        with suppress(ConnectionError):
+            await reader.readuntil(b"\r\n\r\n")
+            for part in parts:
+                writer.write(part)
+                await writer.drain()
+                await asyncio.sleep(0.02)
+        writer.close()
+
+    async with await asyncio.start_server(respond, "127.0.0.1", 0, ssl=tls) as server:
+        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+
+OK = b"HTTP/1.1 200 OK\r\n"
+
+
+@pytest.mark.parametrize(
+    ("parts", "failure"),
+    [
+        ((OK + b"Content-Length: 5\r\n\r\nis U", b"P"), ""),
+        ((OK + b"Transfer-Encoding: chunked\r\n\r\n1\r\nU\r\n", b"1\r\nP\r\n0\r\n\r\n"), ""),
+        ((OK + b"\r\n", b"x" * (BODY_MAX - 2), b"UP and more"), ""),
+        ((OK + b"\r\n", b"x" * BODY_MAX, b"UP"), "not in the first 1 MiB"),
+        ((OK + b"Content-Length: 50\r\n\r\nUP",), "not completed"),
+    ],
+    ids=["split", "chunked", "without a length", "too long", "cut short"],
+)
+async def test_an_http_check_reads_the_whole_bounded_body(parts, failure):
+    async with responding(*parts) as address:
+        passed, reason = await run_check(CheckKind.HTTP, f"http://{address}", body="UP")
+    assert passed == (not failure)
+    assert failure in reason
+
+
+async def test_an_http_check_can_expect_a_redirect():
+    async with responding(b"HTTP/1.1 302 Found\r\nLocation: /login\r\n\r\n") as address:
+        assert await run_check(CheckKind.HTTP, f"http://{address}", status=302) == (True, "")
+
+
+async def test_http_and_grpc_checks_verify_the_server_with_their_ca(tmp_path):
+    authority = pki.authority("ours")
+    leaf = pki.leaf(authority)
+    ours, other, chain = (tmp_path / name for name in ("ours", "other", "chain"))
+    ours.write_bytes(authority.pem)
+    other.write_bytes(pki.authority("other").pem)
+    chain.write_bytes(leaf.pem + leaf.key)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(chain)
+    server = grpc.aio.server()
+    health_pb2_grpc.add_HealthServicer_to_server(health.aio.HealthServicer(), server)
+    port = server.add_secure_port(
+        "127.0.0.1:0", grpc.ssl_server_credentials([(leaf.key, leaf.pem)])
+    )
+    await server.start()
+    async with responding(OK + b"Content-Length: 0\r\n\r\n", tls=tls) as address:
+        targets = {CheckKind.HTTP: f"https://{address}", CheckKind.GRPC: f"127.0.0.1:{port}"}
+        for kind, target in targets.items():
+            results = [(await run_check(kind, target, ca=ca))[0] for ca in (ours, other, None)]
+            assert results == [True, False, False]
+    await server.stop(None)
 
 
 async def test_a_grpc_check_needs_the_status_serving() -> None:

@@ -1,0 +1,206 @@
+"""Virtual IPs of real agents, on hosts that are private network namespaces."""
+
+import asyncio
+import json
+import os
+import signal
+import sys
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.client.witness import ask
+from coord.errors import Unavailable
+from tests.support.agent.lan import Lan
+from tests.support.processes import children
+from tests.support.releases.recordings import RELEASES
+from tools.polling import wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces", "arping")]
+
+SCRIPT = Path(__file__).parents[2] / "deploy/virtual-ip"
+V4, V6, OTHER = "192.0.2.100/24", "fd00::100/64", "192.0.2.101/24"
+NOBODY = "02:00:00:00:00:99"
+LEASES = ("60s", "3s")
+"""With the first, neither a lease nor an address expires by itself during a test."""
+
+
+def setting(*addresses, interface="eth0"):
+    return f'[virtual_ip]\naddress = {json.dumps(addresses)}\ninterface = "{interface}"\n'
+
+
+def hooks(address, command="{}"):
+    add, remove = (command.format(f"{SCRIPT} {verb} {address} eth0") for verb in ("add", "del"))
+    return f'[hooks]\non_promote = "{add}"\non_demote = "{remove}"\n'
+
+
+class Agent:
+    def __init__(self, host, group, settings, cwd=None):
+        self.host, self.group = host, group
+        self.config = host.folder / f"{host.name}.toml"
+        self.configure(settings)
+        self.process = host.start("coord.agent.main", "--config", self.config, cwd=cwd)
+
+    def configure(self, settings):
+        self.config.write_text(
+            f'[member]\ngroup = "{self.group}"\nid = "{self.host.name}"\n'
+            f'[agent]\nstate = "{self.host.name}"\n'
+            f'[process]\ncommand = "sleep 600"\nrun = "primary"\n{settings}'
+        )
+
+    def status(self):
+        with suppress(Unavailable):
+            return asyncio.run(ask(str(self.host.folder / self.host.name / "agent.sock"), "status"))
+        return {}
+
+    def until(self, **fields):
+        return wait_for(lambda: fields.items() <= (now := self.status()).items() and now)
+
+    def reload(self, settings):
+        before = self.status()
+        self.configure(settings)
+        self.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: self.status().get("agent") not in (None, before["agent"]))
+        after = self.until(serving=True)
+        assert (after["pid"], after["term"]) == (before["pid"], before["term"])
+
+    def held(self):
+        return self.host.addresses() & {V4, V6, OTHER}
+
+
+@pytest.fixture(scope="module")
+def lan(tmp_path_factory):
+    lan = Lan(tmp_path_factory.mktemp("lan"))
+    lan.numbers = count()
+    groups = (f'name = "{lease}-{n}"\nlease = "{lease}"' for lease in LEASES for n in range(12))
+    lan.start_node("".join(f"[[group]]\n{group}\n" for group in groups))
+    yield lan
+    lan.close()
+
+
+@pytest.fixture
+def group(lan, request):
+    return f"{getattr(request, 'param', LEASES[0])}-{next(lan.numbers)}"
+
+
+@pytest.fixture
+def hosts(lan, tmp_path):
+    pair = [lan.add_host(name, tmp_path) for name in "ab"]
+    yield pair
+    for host in reversed(pair):
+        host.stop_processes()
+        host.sh("ip link del eth0")
+
+
+def test_the_addresses_follow_the_primary(lan, hosts, group):
+    a = Agent(hosts[0], group, setting(V4, V6))
+    a.until(serving=True)
+    assert a.held() == {V4, V6}
+
+    hosts[1].sh(f"ip address add {V4} dev eth0")  # Left over from before the agent started.
+    b = Agent(hosts[1], group, setting(V4, V6))
+    b.until(role="standby")
+    wait_for(lambda: not b.held())
+
+    a.host.sh(f"ip address del {V4} dev eth0; ip address del {V6} dev eth0")
+    wait_for(lambda: a.held() == {V4, V6})
+
+    ips = [address.partition("/")[0] for address in (V4, V6)]
+    for ip in ips:
+        lan.point_to(ip, NOBODY)
+    lan.coordctl("switchover", group, "--to", "b")
+    assert a.held() == set()
+    b.until(serving=True)
+    assert b.held() == {V4, V6}
+    wait_for(lambda: [lan.neighbour(ip) for ip in ips] == [b.host.mac] * 2)
+    assert ips[1] not in b.host.sh("ip route get fd00::1"), "it is no source address"
+
+
+def test_a_primary_whose_interface_goes_down_says_why_and_gives_way(lan, hosts, group):
+    for host in hosts:
+        host.sh("ip link add v0 type veth peer name v1; ip link set v0 up; ip link set v1 up")
+    settings = setting("198.51.100.1/24", interface="v0")
+    a = Agent(hosts[0], group, settings)
+    a.until(serving=True)
+    b = Agent(hosts[1], group, settings)
+    b.until(role="standby")
+    a.host.sh("ip link set v1 down")  # The cable is pulled.
+    b.until(serving=True)
+    assert "198.51.100.1" not in a.host.sh("ip address")
+    assert "the interface v0 is down" in a.until(role="none")["trouble"]
+    a.host.sh("ip link set v1 up")
+    a.until(role="standby")
+
+
+def test_a_reload_changes_the_address_of_the_setting_and_of_the_hooks(lan, hosts, group):
+    a = Agent(hosts[0], group, setting(V4))
+    a.until(serving=True)
+    steps = [(setting(OTHER), OTHER), (hooks(V4), V4), (hooks(V6), V6)]
+    lan.point_to("fd00::100", NOBODY)
+    for settings, address in steps:
+        a.reload(settings)
+        wait_for(lambda address=address: a.held() == {address})
+    wait_for(lambda: lan.neighbour("fd00::100") == a.host.mac)
+
+    # The agent cannot know what other hooks do, so it runs the old on_demote at the demotion.
+    a.host.sh(f"ip address add {OTHER} dev eth0")
+    a.reload(hooks(OTHER, "sh -c '{}'"))
+    a.reload(hooks(V4, "sh -c '{}'"))
+    wait_for(lambda: a.held() == {OTHER})
+    a.host.stop_processes()
+    assert a.held() == set()
+
+
+def test_removing_the_address_spares_the_others_of_its_subnet(hosts, group):
+    a = Agent(hosts[0], group, setting("198.51.100.1/24"))
+    a.host.sh("cd /proc/sys/net/ipv4/conf; echo 0 | tee all/promote_secondaries eth0/promote_s*")
+    a.until(serving=True)
+    a.host.sh("ip address add 198.51.100.2/24 dev eth0")
+    a.host.stop_processes()
+    assert {one for one in a.host.addresses() if "198.51" in one} == {"198.51.100.2/24"}
+
+
+def test_an_old_guardian_removes_the_address_and_runs_the_hook(hosts, group, tmp_path):
+    installation = RELEASES[0].unpack(tmp_path / "installation")
+    a = Agent(hosts[0], group, hooks(V4), cwd=installation)
+    a.until(role="primary")
+    (installation / "coord").rename(installation / "old")
+    (installation / "coord").symlink_to(Path(coord.__file__).parent)
+    a.reload(setting(V4, V6) + f'[hooks]\non_demote = "touch {tmp_path}/demoted"\n')
+    wait_for(lambda: a.held() == {V4, V6})
+    a.process.kill()
+    wait_for((tmp_path / "demoted").exists)
+    assert a.held() == set()
+
+
+@pytest.mark.parametrize("group", ["3s"], indirect=True)
+def test_the_kernel_removes_the_address_if_every_process_is_killed(hosts, group):
+    a = Agent(hosts[0], group, setting(V4, V6))
+    a.until(serving=True)
+    processes = [a.process.pid]
+    for pid in processes:
+        with suppress(OSError):
+            os.kill(pid, signal.SIGSTOP)
+            processes += children(pid)
+    for pid in processes:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+    assert a.held() == {V4, V6}
+    wait_for(lambda: not a.held())
+
+
+def test_check_examines_the_interface(hosts):
+    host, config = hosts[0], hosts[0].folder / "agent.toml"
+    (own,) = (one for one in host.addresses() if one.startswith("192.0.2."))
+    for settings, code, text in (
+        (setting(V4, V6), 0, "is valid"),
+        (setting(V4, interface="eth9"), 2, "there is no interface eth9"),
+        (setting(own), 2, "is the only address of eth0"),
+    ):
+        config.write_text(f'[member]\ngroup = "g"\nid = "a"\n{settings}')
+        arguments = ("--config", config, "check", "--", "true")
+        done = host.run(sys.executable, "-m", "coord.agent.main", *arguments)
+        assert (done.returncode, text in done.stdout + done.stderr) == (code, True), done
