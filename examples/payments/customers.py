@@ -58,8 +58,9 @@ async def post(address: str, order: dict[str, object]) -> bool:
         writer.close()
 
 
-async def pay(tracker: PrimaryTracker, order: dict[str, object]) -> str:
-    """Retry until the payment is acknowledged, and return the gateway that took it."""
+async def pay(tracker: PrimaryTracker, order: dict[str, object]) -> tuple[str, int]:
+    """Retry until the payment is acknowledged. Return its gateway and the failed attempts."""
+    failed = 0
     while True:
         primary = await tracker.wait_for_primary()
         replaced = asyncio.create_task(tracker.replaced(primary))
@@ -67,7 +68,8 @@ async def pay(tracker: PrimaryTracker, order: dict[str, object]) -> str:
         try:
             await asyncio.wait({attempt, replaced}, return_when=asyncio.FIRST_COMPLETED)
             if attempt.done() and attempt.exception() is None and attempt.result():
-                return primary.member
+                return primary.member, failed
+            failed += 1
             await asyncio.wait({replaced}, timeout=REFUSED_PAUSE_S)
         finally:
             attempt.cancel()
@@ -78,9 +80,10 @@ async def run_customer(tracker: PrimaryTracker, pause_s: float, closing: asyncio
     while not closing.is_set():
         order: dict[str, object] = {"id": str(uuid.uuid4()), "amount": 1}
         started = time.monotonic()
-        gateway = await pay(tracker, order)
+        gateway, failed = await pay(tracker, order)
         took_ms = round((time.monotonic() - started) * 1000, 1)
-        print(json.dumps({"paid": order["id"], "by": gateway, "ms": took_ms}), flush=True)
+        result = {"paid": order["id"], "by": gateway, "failed": failed, "ms": took_ms}
+        print(json.dumps(result), flush=True)
         await asyncio.sleep(pause_s)
 
 

@@ -1,4 +1,4 @@
-"""Run a payment service, and kill its primary, then the Raft leader, then both at once."""
+"""Run a payment service, switch it over, then kill its primary, the Raft leader, and both."""
 
 import argparse
 import asyncio
@@ -12,7 +12,8 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from coord.errors import CoordError
+from coord.errors import ConfigError, CoordError
+from coord.router.child import find_program
 from tools.harness.ownership import vacancy_ms
 from tools.harness.payments import GATEWAYS, LEASE_MS, Accounts, PaymentService
 from tools.harness.timeline import DEAD, LEADER, PRIMARY, STANDBY, Timeline
@@ -20,10 +21,15 @@ from tools.harness.timeline import DEAD, LEADER, PRIMARY, STANDBY, Timeline
 PAUSE_S = 2.5
 """The pause after a kill: long enough to show that payments continue and to notice a late loss."""
 FRAME_S = 0.1
-CAUSES = {
-    "primary": "the primary",
-    "leader": "the Raft leader",
-    "primary+leader": "both at once",
+NO_HAPROXY = (
+    "HAProxy is not installed (on Debian: the package haproxy), so there is no router. The callers "
+    "find the primary with coord's SDK instead, and retry failed requests."
+)
+SWITCHOVER = "switchover"
+KILLS = {
+    "primary": "the primary is killed",
+    "leader": "the Raft leader is killed",
+    "primary+leader": "both are killed",
 }
 
 
@@ -32,11 +38,43 @@ class Failover:
     cause: str
     delay_ms: int
     """The time without a primary."""
+    failed: int
+    """The callers' failed requests."""
+    longest_ms: int
+    """The longest that a caller waited for an answer."""
     lease_ms: int = LEASE_MS
 
 
-async def kill_and_recover(service: PaymentService, timeline: Timeline, cause: str) -> Failover:
-    """Kill the processes for `cause`, measure the failover, and restart them."""
+async def measure(service: PaymentService, timeline: Timeline, cause: str) -> Failover:
+    """Cause one failover, and let payments go on for a while after it."""
+    at_ns, first = time.monotonic_ns(), len(service.calls)
+    if cause == SWITCHOVER:
+        await switch_over(service, timeline)
+    else:
+        await kill_and_restart(service, timeline, cause)
+    await asyncio.sleep(PAUSE_S)
+    await service.wait_until_healthy()
+    until_ns = (await service.wait_for_primary()).claim.to_ns
+    claims = [claim for own in service.claims().values() for claim in own]
+    calls = service.calls[first:]
+    return Failover(
+        cause,
+        delay_ms=round(vacancy_ms(claims, at_ns, until_ns)),
+        failed=sum(call.failed for call in calls),
+        longest_ms=round(max(call.wait_ms for call in calls)),
+    )
+
+
+async def switch_over(service: PaymentService, timeline: Timeline) -> None:
+    old = await service.wait_for_primary()
+    timeline.log(f"switchover from {old.gateway}")
+    await service.switchover()
+    new = await service.wait_for_primary(after_term=old.claim.term)
+    timeline.log(f"{new.gateway} is primary, term {new.claim.term}")
+
+
+async def kill_and_restart(service: PaymentService, timeline: Timeline, cause: str) -> None:
+    """Kill the processes for `cause`, wait for a primary, and restart them."""
     old, leader = await service.wait_for_primary(), await service.cluster.leader()
     gateway = old.gateway if "primary" in cause else ""
     node = leader if "leader" in cause else ""
@@ -62,12 +100,7 @@ async def kill_and_recover(service: PaymentService, timeline: Timeline, cause: s
         await service.start_gateway(gateway)
     if node:
         await service.cluster.start(node)
-    await asyncio.sleep(PAUSE_S)
-    await service.wait_until_healthy()
-    timeline.log(f"{' and '.join(victims)} restarted and rejoined")
-    until_ns = (await service.wait_for_primary()).claim.to_ns
-    claims = [claim for own in service.claims().values() for claim in own]
-    return Failover(cause, round(vacancy_ms(claims, at_ns, until_ns)))
+    timeline.log(f"{' and '.join(victims)} restarted")
 
 
 async def draw(service: PaymentService, timeline: Timeline) -> None:
@@ -97,7 +130,7 @@ async def run_failovers(service: PaymentService, timeline: Timeline) -> list[Fai
     drawing = asyncio.create_task(draw(service, timeline))
     try:
         await asyncio.sleep(PAUSE_S)
-        failovers = [await kill_and_recover(service, timeline, cause) for cause in CAUSES]
+        failovers = [await measure(service, timeline, cause) for cause in (SWITCHOVER, *KILLS)]
         await service.stop_clients()
         return failovers
     finally:
@@ -106,17 +139,26 @@ async def run_failovers(service: PaymentService, timeline: Timeline) -> list[Fai
 
 
 def format_table(failovers: list[Failover], accounts: Accounts, overlaps: int) -> str:
-    rows = [("killed", "failover time", "lease"), *(
-        (CAUSES[one.cause], f"{one.delay_ms} ms", f"{one.lease_ms} ms") for one in failovers
-    )]  # fmt: skip
-    lines = [f"{killed:<20}{delay:>24}{lease:>12}" for killed, delay, lease in rows]
+    rows = [(f"with a lease of {LEASE_MS} ms", "no primary", "failed requests", "longest wait")]
+    for one in failovers:
+        event = KILLS.get(one.cause, one.cause)
+        rows.append((event, f"{one.delay_ms} ms", str(one.failed), f"{one.longest_ms} ms"))
+    lines = ["{:<28}{:>12}{:>18}{:>15}".format(*row) for row in rows]
     totals = [
         ("payments acknowledged", accounts.acknowledged),
         ("lost", accounts.lost),
         ("duplicated", accounts.duplicated),
         ("overlapping primaries", overlaps),
     ]
-    return "\n".join(["", *lines, "", *(f"{name:<32}{number:>12}" for name, number in totals)])
+    return "\n".join(["", *lines, "", *(f"{name:<28}{number:>12}" for name, number in totals)])
+
+
+def has_haproxy() -> bool:
+    try:
+        find_program("haproxy")
+    except ConfigError:
+        return False
+    return True
 
 
 async def run_demo(folder: Path, *, as_json: bool, keep: bool) -> bool:
@@ -124,11 +166,22 @@ async def run_demo(folder: Path, *, as_json: bool, keep: bool) -> bool:
     timeline = Timeline(["n1", "n2", "n3", *GATEWAYS], "payments/s", silent=as_json)
     timeline.log("starting three coord nodes and three payment gateways")
     async with PaymentService(folder) as service:
+        if routed := has_haproxy():
+            timeline.log("starting a router: the callers are plain HTTP clients that never retry")
+            await service.start_router()
+        else:
+            print(NO_HAPROXY, file=sys.stderr)
         failovers = await run_failovers(service, timeline)
         accounts, overlaps = service.accounts(), service.overlaps()
         if as_json:
             result = {
-                "failovers": [asdict(one) for one in failovers],
+                "failovers": [asdict(one) for one in failovers if one.cause in KILLS],
+                "switchover": asdict(failovers[0]),
+                "callers": {
+                    "router": routed,
+                    "failed": sum(call.failed for call in service.calls),
+                    "longest_ms": round(max(call.wait_ms for call in service.calls)),
+                },
                 "payments": accounts._asdict(),
                 "overlaps": overlaps,
             }

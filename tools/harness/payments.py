@@ -13,9 +13,15 @@ from pathlib import Path
 from types import TracebackType
 from typing import NamedTuple, Self
 
+import grpc.aio
+
 import coord
-from coord.daemon.local import LocalCluster, spawn
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.daemon.local import LOOPBACK, NO_PROXY, LocalCluster, spawn
+from coord.errors import Unavailable
 from tools.harness.ownership import Claim, overlaps, read_claims
+from tools.harness.processes import COORDCTL, running
+from tools.polling import eventually
 
 LEASE_MS = 1000
 SETTINGS = f'[[group]]\nname = "payments"\nlease = "{LEASE_MS}ms"\n'
@@ -41,14 +47,24 @@ class Accounts(NamedTuple):
     duplicated: int
 
 
+class Call(NamedTuple):
+    """One payment as its client saw it."""
+
+    failed: int
+    """Requests that failed. Only a client that retries can have several."""
+    wait_ms: float
+
+
 class PaymentService:
     def __init__(self, folder: Path, cluster: LocalCluster | None = None) -> None:
         self.folder = folder
         self.cluster = cluster or LocalCluster(folder / "coord", settings=SETTINGS)
         self.acknowledged: list[str] = []
+        self.calls: list[Call] = []
         self.gateways: dict[str, asyncio.subprocess.Process] = {}
         self._customers: asyncio.subprocess.Process | None = None
         self._reader: asyncio.Task[None] | None = None
+        self._router_address = ""
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -74,9 +90,34 @@ class PaymentService:
             "gateway", name, f"--ledger={self.ledger}", f"--claims={self._claims(name)}"
         )
 
+    async def start_router(self) -> None:
+        """Start a router, and wait until it accepts connections. It needs HAProxy."""
+        address, log = f"{LOOPBACK}:{self.cluster.spare_ports[0]}", self.folder / "router.log"
+        router = running(
+            *(*COORDCTL, "router", "payments", "--listen", address),
+            *("--state", str(self.folder / "router")),
+            log=log,
+            endpoints=self.cluster.endpoints,
+        )
+        process = await self._stack.enter_async_context(router)
+
+        async def accepts() -> bool:
+            if process.returncode is not None:
+                raise Unavailable(f"the router exited: {log.read_text()[-500:]}")
+            _, writer = await asyncio.open_connection(LOOPBACK, self.cluster.spare_ports[0])
+            writer.close()
+            return True
+
+        await eventually(accepts, timeout_s=TIMEOUT_S, ignoring=OSError)
+        self._router_address = address
+
     async def start_clients(self) -> None:
-        """Start the clients, which pay until `stop_clients`."""
-        self._customers = await self._run("customers", pipe=True)
+        """Start the clients, which pay until `stop_clients`.
+
+        With a router they are plain HTTP clients. Otherwise they follow a watch, and retry.
+        """
+        program = ("callers", self._router_address) if self._router_address else ("customers",)
+        self._customers = await self._run(*program, pipe=True)
         self._reader = asyncio.create_task(self._read_acknowledgements(self._customers))
 
     async def stop_clients(self) -> None:
@@ -85,6 +126,11 @@ class PaymentService:
             self._customers.terminate()
             async with asyncio.timeout(TIMEOUT_S):
                 await self._reader
+
+    async def switchover(self) -> None:
+        async with grpc.aio.insecure_channel(self.cluster.endpoints[0], NO_PROXY) as channel:
+            request = admin_pb2.SwitchoverRequest(group="payments")
+            await admin_pb2_grpc.AdminServiceStub(channel).Switchover(request, timeout=TIMEOUT_S)
 
     async def kill_gateway(self, name: str) -> None:
         """Send SIGKILL and wait for the process to exit."""
@@ -163,7 +209,7 @@ class PaymentService:
     async def _run(
         self, program: str, *arguments: str, pipe: bool = False
     ) -> asyncio.subprocess.Process:
-        log = self.folder / f"{arguments[0] if arguments else program}.log"
+        log = self.folder / f"{arguments[0] if program == 'gateway' else program}.log"
         return await spawn(
             *(sys.executable, "-m", f"{EXAMPLE}.{program}", *arguments),
             log=log,
@@ -174,7 +220,10 @@ class PaymentService:
     async def _read_acknowledgements(self, customers: asyncio.subprocess.Process) -> None:
         assert customers.stdout is not None
         async for line in customers.stdout:
-            self.acknowledged.append(json.loads(line)["paid"])
+            result = json.loads(line)
+            self.calls.append(Call(result["failed"], result["ms"]))
+            if result["paid"]:
+                self.acknowledged.append(result["paid"])
 
     async def _close(self) -> None:
         if self._reader:

@@ -1,10 +1,30 @@
-"""Lists and kills trees of processes."""
+"""Runs programs, and lists and kills trees of processes."""
 
+import asyncio
 import os
 import signal
-from collections.abc import Iterable
-from contextlib import suppress
+import sys
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+
+from coord.daemon.local import spawn
+
+COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
+
+
+@asynccontextmanager
+async def running(
+    *command: str, log: Path, endpoints: Sequence[str] = ()
+) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Run a program until the block ends, then send it SIGTERM and wait for it."""
+    process = await spawn(*command, log=log, endpoints=endpoints)
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.terminate()
+        await process.wait()
 
 
 def live_processes() -> dict[int, int]:
