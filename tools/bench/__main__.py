@@ -137,7 +137,8 @@ def main() -> None:
         "--only",
         metavar="PARTS",
         help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
-        "For `recovery`: the faults, as named in its JSON, and `stalled`",
+        "For `recovery`: the faults, as named in its JSON, and `stalled`. For `callers`: its "
+        "services and events, and `throughput`",
     )
     options.add_argument(
         "--lease",

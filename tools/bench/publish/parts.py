@@ -25,6 +25,7 @@ FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3 --rounds 1"
 STAGES = (
+    (Part("callers", "callers", 900),),
     (Part("postgres", "postgres", 450),),
     (Part("outage", "outage", 440),),
     (Part("failovers", "failovers", 265),),

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from tools.bench.cases import recovery
+from tools.bench.cases import callers, recovery
 from tools.bench.publish.parts import Records
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -254,6 +254,21 @@ def format_parts(records: Records) -> str:
     return format_rows([["part", "`./scripts/bench`", "commit", "all cores busy"], *lines])
 
 
+def format_callers_headline(records: Records) -> str:
+    def cell(one: Result) -> str:
+        if not one:
+            return MISSING
+        failed = f"{one['failed']:,} failed in {one['events']}"
+        return f"{failed}; longest wait {show(one['longest_ms'], 's', 0.001)}"
+
+    events = dict(zip(callers.EVENTS, ("switchovers", "crashes", "lost hosts"), strict=True))
+    lines = (
+        [title, *(cell(get(records, "callers", name, event)) for name in callers.TITLES)]
+        for event, title in events.items()
+    )
+    return format_rows([["", *callers.TITLES.values()], *lines])
+
+
 def format_headline(records: Records) -> str:
     def value(path: str, unit: str = "", scale: float = 1) -> str:
         return show(get(records, *path.split(".")), unit, scale)
@@ -277,12 +292,10 @@ def format_headline(records: Records) -> str:
             "failovers.defaults.{}.failover_ms", everyone, "s", 0.001
         ),
         "failover when the agent sees the crash": [value("witness.median_ms", "ms"), ""],
-        "switchover gap": [value("switchover.median_gap_ms", "ms"), ""],
         "PostgreSQL's host is lost, lease 20 s for both": [
             value("postgres.coord_same_lease.host_s", "s"),
             f"tuned Patroni {value('postgres.patroni_tuned.host_s', 's')}",
         ],
-        "the same, with default settings": compare("postgres.{}.host_s", ("patroni",), "s"),
         f"failed requests in {value('outage.seconds', 's')} without nodes, in failsafe mode": [
             value("outage.failed_requests"),
             "",
@@ -303,6 +316,8 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "defaults": lambda records: format_failovers(records, "defaults"),
     "short-leases": format_short_leases,
     "handovers": format_handovers,
+    "callers": lambda records: callers.format_events(get(records, "callers")),
+    "router-throughput": lambda records: callers.format_throughput(get(records, "callers")),
     "postgres": format_postgres,
     "outage": format_outage,
     "heartbeats": format_heartbeats,
@@ -312,5 +327,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "idle": format_idle,
     "growth": format_growth,
     "parts": format_parts,
+    "callers-headline": format_callers_headline,
     "headline": format_headline,
 }

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +18,7 @@ from typing import Any, Self
 
 import psycopg
 
-from coord.daemon.local import LOOPBACK, spawn
+from coord.daemon.local import LOOPBACK, Place, spawn
 from coord.errors import Unavailable
 from tools.bench.programs import PEERS
 from tools.bench.systems import base
@@ -55,7 +56,9 @@ class PatroniGroup:
         self.cluster = Etcd(self.folder / "etcd", Etcd.default_timing)
         numbers = iter(self.cluster.spare_ports)
         self.ports = {name: next(numbers) for name in MEMBERS}
-        self._rest = {name: next(numbers) for name in MEMBERS}
+        self.rest_ports = {name: next(numbers) for name in MEMBERS}
+        self.free_port = next(numbers)
+        self.places = dict.fromkeys(MEMBERS, Place())
         self.processes: dict[str, asyncio.subprocess.Process] = {}
 
     async def __aenter__(self) -> Self:
@@ -94,8 +97,8 @@ class PatroniGroup:
         )
 
     def _config(self, name: str, home: Path) -> dict[str, Any]:
-        address = f"{LOOPBACK}:{self.ports[name]}"
-        rest = f"{LOOPBACK}:{self._rest[name]}"
+        host = self.places[name].address
+        address, rest = f"{host}:{self.ports[name]}", f"{host}:{self.rest_ports[name]}"
         account = {"username": "coord", "password": PASSWORD}
         access = "all 127.0.0.1/32 scram-sha-256"
         return {
@@ -121,7 +124,8 @@ class PatroniGroup:
 
     def dsn(self, *names: str) -> str:
         names = names or MEMBERS
-        hosts, ports = (LOOPBACK for _ in names), (str(self.ports[name]) for name in names)
+        hosts = (self.places[name].address for name in names)
+        ports = (str(self.ports[name]) for name in names)
         read_write = "" if len(names) == 1 else " target_session_attrs=read-write"
         return (
             f"host={','.join(hosts)} port={','.join(ports)} user=coord password={PASSWORD} "
@@ -145,6 +149,31 @@ class PatroniGroup:
                             if await cursor.fetchone() == (2,):
                                 return name
                 await asyncio.sleep(1)
+
+    async def switchover(self) -> None:
+        """Switch over to the standby that Patroni chooses."""
+        name = await self.wait_until_healthy()
+        url = f"http://{self.places[name].address}:{self.rest_ports[name]}/switchover"
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        body = json.dumps({"leader": name}).encode()
+        (await asyncio.to_thread(opener.open, url, body, TIMEOUT_S)).close()
+
+    def haproxy_config(self) -> str:
+        """Return a proxy on `free_port`, with the settings of the example that Patroni ships."""
+        lines = [
+            *("global", "maxconn 100", "listen primary", "mode tcp", "retries 2"),
+            *("timeout client 30m", "timeout server 30m", "timeout connect 4s", "timeout check 5s"),
+            *(
+                f"bind {LOOPBACK}:{self.free_port}",
+                "option httpchk",
+                "http-check expect status 200",
+            ),
+            "default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions maxconn 100",
+        ]
+        for name, place in self.places.items():
+            address = f"{place.address}:{self.ports[name]}"
+            lines.append(f"server {name} {address} check port {self.rest_ports[name]}")
+        return "\n".join([*lines, ""])
 
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/postmaster.pid").read_text().split()[0])

@@ -1,0 +1,232 @@
+"""Three members behind a proxy: an SDK service, PostgreSQL under the agent, and Patroni."""
+
+import asyncio
+import os
+import select
+import signal
+import sys
+from abc import ABC, abstractmethod
+from contextlib import AsyncExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import grpc.aio
+import psycopg
+
+import coord
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.daemon.local import LOOPBACK, LocalCluster, Place, spawn
+from coord.errors import Unavailable
+from tools.bench.cases.postgres import LEASE_S, CoordGroup
+from tools.bench.routed.callers import (
+    FAILURES,
+    WORK_S,
+    Connection,
+    HttpConnection,
+    PostgresConnection,
+)
+from tools.bench.routed.hosts import address_of
+from tools.bench.systems.patroni import cluster as patroni
+from tools.harness.group import MEMBERS, PASSWORD
+from tools.harness.haproxy import HAPROXY
+from tools.harness.processes import COORDCTL, running
+from tools.harness.servers import GROUP, bin_dir
+from tools.polling import eventually
+
+PLACES = {name: Place(address_of(number)) for number, name in enumerate(MEMBERS)}
+
+
+class Service(ABC):
+    lease_s = LEASE_S
+    new_every: int
+    """One request in this many opens a connection of its own."""
+    folder: Path
+    port: int
+    """The proxy's."""
+
+    @abstractmethod
+    async def start(self, stack: AsyncExitStack) -> None: ...
+
+    @abstractmethod
+    def connect(self) -> Connection: ...
+
+    @abstractmethod
+    async def wait_until_healthy(self) -> str:
+        """Wait for a primary and two standbys, and return the primary."""
+
+    @abstractmethod
+    async def switchover(self) -> None: ...
+
+    @abstractmethod
+    def pid(self, name: str) -> int:
+        """The process that serves the requests."""
+
+    @abstractmethod
+    async def kill_host(self, name: str) -> None: ...
+
+    @abstractmethod
+    async def restart(self, name: str) -> None:
+        """Start what does not come back by itself."""
+
+    @abstractmethod
+    async def executed(self) -> list[int]:
+        """The number of each request, as often as it was executed."""
+
+    def crash(self, name: str) -> None:
+        """Return as soon as the process has exited."""
+        with open(os.pidfd_open(self.pid(name))) as process:
+            signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
+            select.select([process], [], [])
+
+    async def wait_for_proxy(self, process: asyncio.subprocess.Process) -> None:
+        def call() -> bool:
+            if process.returncode is not None:
+                raise Unavailable(f"the proxy exited: {self.proxy_log.read_text()[-500:]}")
+            connection = self.connect()
+            try:
+                connection.call(-1)
+            finally:
+                connection.close()
+            return True
+
+        await eventually(lambda: asyncio.to_thread(call), interval_s=0.2, ignoring=FAILURES)
+
+    @property
+    def proxy_log(self) -> Path:
+        return self.folder / "proxy.log"
+
+    async def start_router(
+        self, stack: AsyncExitStack, cluster: LocalCluster, *options: str
+    ) -> None:
+        options += ("--listen", f"{LOOPBACK}:{self.port}", "--state", str(self.folder / "router"))
+        command = (*COORDCTL, "router", GROUP, *options)
+        router = running(*command, log=self.proxy_log, endpoints=cluster.endpoints)
+        await self.wait_for_proxy(await stack.enter_async_context(router))
+
+
+class HttpService(Service):
+    new_every = 2
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        self.folder = Path(stack.enter_context(TemporaryDirectory(prefix="coord-callers-")))
+        settings = f'[[group]]\nname = "{GROUP}"\nlease = "{LEASE_S}s"\n'
+        self._cluster = LocalCluster(self.folder / "nodes", settings=settings)
+        await stack.enter_async_context(self._cluster)
+        self.port, self.member_port, *self.spare_ports = self._cluster.spare_ports[:4]
+        self._members: dict[str, asyncio.subprocess.Process] = {}
+        for name in MEMBERS:
+            await self.restart(name)
+            stack.push_async_callback(self.kill_host, name)
+        await self.wait_until_healthy()
+        await self.start_router(stack, self._cluster)
+
+    def connect(self) -> Connection:
+        return HttpConnection(f"{LOOPBACK}:{self.port}")
+
+    async def wait_until_healthy(self) -> str:
+        async with coord.Client(self._cluster.endpoints) as client:
+
+            async def check() -> str:
+                roles = {one.member: one.role for one in await client.members(GROUP)}
+                complete = sorted(map(str, roles.values())) == ["primary", "standby", "standby"]
+                return min(roles, key=lambda name: str(roles[name])) if complete else ""
+
+            return await eventually(check, interval_s=0.2, ignoring=coord.errors.NotFound)
+
+    async def switchover(self) -> None:
+        async with grpc.aio.insecure_channel(self._cluster.endpoints[0]) as channel:
+            stub = admin_pb2_grpc.AdminServiceStub(channel)
+            await stub.Switchover(admin_pb2.SwitchoverRequest(group=GROUP))
+
+    def pid(self, name: str) -> int:
+        return self._members[name].pid
+
+    async def kill_host(self, name: str) -> None:
+        if self._members[name].returncode is None:
+            self._members[name].kill()
+        await self._members[name].wait()
+
+    async def restart(self, name: str) -> None:
+        self._members[name] = await spawn(
+            *(sys.executable, "-m", "tools.bench.routed.http_member", GROUP, name),
+            *(PLACES[name].address, str(self.member_port), str(self.folder / "executed")),
+            str(WORK_S),
+            log=self.folder / f"{name}.log",
+            endpoints=self._cluster.endpoints,
+        )
+
+    async def executed(self) -> list[int]:
+        return list(map(int, (self.folder / "executed").read_text().split()))
+
+
+class Database(Service):
+    new_every = 10
+    """A login with SCRAM takes several milliseconds of CPU time."""
+    group: CoordGroup | patroni.PatroniGroup
+    _killed = ""
+
+    async def start_servers(self, stack: AsyncExitStack) -> None:
+        self.group.places = PLACES
+        self.folder, self.port = self.group.folder, self.group.free_port
+        await stack.enter_async_context(self.group)
+        async with await psycopg.AsyncConnection.connect(self.group.dsn()) as server:
+            await server.execute(PostgresConnection.TABLE)
+            await server.execute(f"CREATE USER caller PASSWORD '{PASSWORD}'")
+            await server.execute("GRANT ALL ON requests TO caller")
+
+    def dsn(self, port: int) -> str:
+        return f"host={LOOPBACK} port={port} user=caller password={PASSWORD} dbname=postgres"
+
+    def connect(self) -> Connection:
+        return PostgresConnection(self.dsn(self.port))
+
+    async def wait_until_healthy(self) -> str:
+        return await self.group.wait_until_healthy()
+
+    async def switchover(self) -> None:
+        await self.group.switchover()
+
+    def pid(self, name: str) -> int:
+        return self.group.server_pid(name)
+
+    async def kill_host(self, name: str) -> None:
+        await self.group.kill_host(name)
+        self._killed = name
+
+    async def restart(self, name: str) -> None:
+        if self._killed:
+            self._killed = ""
+            await self.group.restart_host(name)
+
+    async def executed(self) -> list[int]:
+        async with await psycopg.AsyncConnection.connect(self.group.dsn()) as server:
+            cursor = await server.execute("SELECT number FROM requests")
+            return [number for (number,) in await cursor.fetchall()]
+
+
+class PostgresService(Database):
+    async def start(self, stack: AsyncExitStack) -> None:
+        self.group = group = CoordGroup(lease=f"{LEASE_S}s")
+        await self.start_servers(stack)
+        self.spare_ports = list(group.cluster.spare_ports[-2:])
+        self.auth_file = self.folder / "users.txt"
+        async with await psycopg.AsyncConnection.connect(group.dsn()) as server:
+            cursor = await server.execute("SELECT passwd FROM pg_shadow WHERE usename = 'caller'")
+            [(secret,)] = await cursor.fetchall()
+        self.auth_file.write_text(f'"caller" "{secret}"\n')
+        options = ("--protocol", "postgres", "--auth-file", str(self.auth_file))
+        await self.start_router(stack, group.cluster, *options)
+
+
+class PatroniService(Database):
+    lease_s = patroni.DEFAULTS["ttl"]
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        if (programs := bin_dir("postgres")) is None:
+            raise Unavailable("PostgreSQL's server is not installed")
+        self.group = group = patroni.PatroniGroup(programs, patroni.DEFAULTS)
+        await self.start_servers(stack)
+        config = self.folder / "haproxy.cfg"
+        config.write_text(group.haproxy_config())
+        proxy = running(HAPROXY, "-db", "-f", str(config), log=self.proxy_log)
+        await self.wait_for_proxy(await stack.enter_async_context(proxy))
