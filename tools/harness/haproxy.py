@@ -25,7 +25,7 @@ def build_config(group: PostgresGroup) -> str:
     for name, port in group.ports.items():
         text = re.sub(rf"server {name} \S+", f"server {name} {LOOPBACK}:{port}", text)
     for node in group.cluster.nodes.values():
-        text = re.sub(rf"server {node.name} \S+", f"server {node.name} {node.http}", text)
+        text = re.sub(rf" server {node.name} \S+", f" server {node.name} {node.http}", text)
     return text
 
 
