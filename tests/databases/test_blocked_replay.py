@@ -47,9 +47,9 @@ def test_a_blocked_standby_holds_up_a_switchover_but_not_a_failover(make_cluster
         wait_for(b.writable, "the promotion", 40)
     assert b.count() == 4
     wait_for(lambda: "none is connected" in b.status()["trouble"])
-    assert not b.status()["serving"]
+    assert b.probe("primary") == 503
     a.start()
-    wait_for(lambda: b.status()["serving"])
+    wait_for(lambda: b.probe("primary") == 200)
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
@@ -96,7 +96,7 @@ def test_no_kind_of_lock_holds_up_a_promotion(cluster, statements):
     assert b.count() == 0
 
 
-@pytest.mark.databases("mariadb", matrix=["postgres", "mysql"])
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
 def test_a_promoted_standby_applies_what_it_had_delayed(make_cluster):
     cluster = make_cluster(synchronous="off", lease="4s")
     a, b = cluster.a, cluster.b

@@ -20,6 +20,7 @@ from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.placement import Recipient, rebalance, spread
 from coord.core.planning.ranking import HEALTHY, NO_REPORT, Candidate, rank, why_unfit
 from coord.core.planning.view import View
+from coord.core.serving import owner_serves
 from coord.core.state import Cause, Failback, FailoverMode, Group, Pause
 
 MOVES_AT_ONCE = 100
@@ -278,6 +279,9 @@ def _failback(
     if left_ms > 0:
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
+    replication = best.report.replication
+    if replication and replication.lag_ms is not None and owner_serves(group.slots[0]):
+        behind = False  # Under load, progress shows only whose report is newer. The lag decides.
     if best.passed_over:
         return None, POLL_MS
     if behind or best.in_start_grace or _is_uncertain(view, best):

@@ -135,3 +135,11 @@ def test_an_automatic_move_waits_for_a_standby_to_catch_up(cluster, move):
     cluster.report("b", replication=streaming(500))
     cluster.advance_ms(600, alive="abc")
     assert release(cluster).to == "b"
+
+
+def test_failback_under_load_does_not_need_the_newest_report(cluster):
+    with_two_standbys(cluster, priority=9, failback=Failback.WHEN_HEALTHY, failback_hold_ms=500)
+    cluster.report("b", replication=streaming(0), progress=5)
+    cluster.report("c", replication=streaming(0), progress=6)
+    cluster.advance_ms(3000, alive="abc")
+    assert release(cluster).to == "b"
