@@ -19,9 +19,9 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parent.parent
 DEPLOY = ROOT / "deploy"
-UNITS = ["coordd@.service", "coord-agent@.service"]
+UNITS = ["coordd@.service", "coord-agent@.service", "coord-router@.service"]
 PROGRAMS = ("coordd", "coordctl", "coord-agent")
-EXPOSURE_MAX = {"coordd@.service": 15, "coord-agent@.service": 45}
+EXPOSURE_MAX = {"coordd@.service": 15, "coord-agent@.service": 45, "coord-router@.service": 35}
 """`systemd-analyze security` scores, in tenths. The agent must run arbitrary programs."""
 
 

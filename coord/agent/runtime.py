@@ -21,6 +21,7 @@ from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
 from coord.agent.registry import create_driver, driver_class
+from coord.agent.router import ManagedRouter
 from coord.agent.settings import CheckKind
 from coord.agent.startup import missing_file_error
 from coord.agent.witness import registry
@@ -43,6 +44,7 @@ EXIT_REPORT_COMMAND = (sys.executable, "-m", "coord.agent.last_word")
 CLEANUP_ALLOWANCE_MS = 15_000
 """Added to the stop timeout when waiting for the previous guardian, which may still have to run its
 cleanup command."""
+REJOIN_DELAY_S = 10
 
 
 def load_modules(config: AgentConfig) -> None:
@@ -78,16 +80,32 @@ class AgentRuntime:
         self._members: dict[str, ManagedMember] = {}
         self._http: dict[str, HttpServer] = {}
         self._errors: dict[str, str] = {}
+        self._routers = [ManagedRouter(settings, config) for settings in config.routers]
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Runs until `stop` is set or all members have failed. Then raises the first failure, if
-        any."""
+        """Runs until `stop` is set or, without a router, all members have failed. Then raises the
+        first failure, if any."""
         members = self._config.members
-        self._parent.retain_guardians([member.name for member in members])
-        ended = await asyncio.gather(
-            *(self._run_member(member, stop) for member in members), return_exceptions=True
-        )
-        if failed := [member for member in ended if member is not None]:
+        names = [member.name for member in members] + [router.name for router in self._routers]
+        self._parent.retain_guardians(names)
+        routers = [asyncio.create_task(router.run(self._parent)) for router in self._routers]
+        try:
+            ended = await asyncio.gather(
+                *(self._run_member(member, stop) for member in members), return_exceptions=True
+            )
+            failed = [member for member in ended if member is not None]
+            if not members:
+                await stop.wait()
+            # An exit would end the routers too. A new agent tries the members again.
+            while failed and routers and not stop.is_set():
+                try:
+                    await asyncio.wait_for(stop.wait(), REJOIN_DELAY_S)
+                except TimeoutError:
+                    self._parent.reload()
+        finally:
+            for router in routers:
+                router.cancel()
+        if failed:
             raise failed[0]
 
     def status(self) -> dict[str, object]:
@@ -112,6 +130,8 @@ class AgentRuntime:
             "refused": self._parent.refused,
             "log_dropped": stderr.queue.dropped,
         }
+        if self._routers:
+            agent_fields["routers"] = "; ".join(router.status for router in self._routers)
         return {"role": "none", **top, **agent_fields}
 
     async def _run_member(self, settings: MemberConfig, stop: asyncio.Event) -> None:
@@ -212,10 +232,8 @@ async def run_agent(
         control_socket = ControlSocket(config.socket, witness, runtime.status, parent.reload)
         stack.push_async_callback(control_socket.close)
         await control_socket.open()
-        if not config.members:
+        if not config.members and not config.routers:
             log.info("running as a witness only, on %s", config.socket)
-            await stop.wait()
-            return
         await runtime.run(stop)
 
 

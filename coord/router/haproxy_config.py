@@ -74,6 +74,8 @@ def render_config(
     }
     frontend, backend = sections["frontend callers"], sections[f"backend {BACKEND}"]
     if settings.delay_ms:
+        # `shutdown session` does not end a half-closed session.
+        backend.append("timeout server-fin 300ms")
         frontend += [
             f"tcp-request inspect-delay {settings.delay_ms}ms",
             "tcp-request content accept if WAIT_END",
@@ -83,6 +85,9 @@ def render_config(
             "status 503 content-type text/plain hdr Retry-After 1 hdr Cache-Control no-store "
             'string "No primary is serving. The request was not executed.\\n"'
         )
+        # A held request whose caller has left is not executed. Debian 12's HAProxy ignores this
+        # option in the backend's section.
+        sections["defaults"].append("option abortonclose")
         frontend += [
             "timeout http-request 60s",
             "timeout http-keep-alive 1h",
@@ -95,7 +100,6 @@ def render_config(
             # A new connection proves that the host is there. Callers' connections stay open.
             "option http-server-close",
             "http-reuse never",
-            "option abortonclose",  # A held request whose caller has left is not executed.
             f"http-error {unavailable}",
         ]
     backend.append(f"server {SERVERS[0]} {address}")

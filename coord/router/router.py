@@ -66,15 +66,26 @@ class Router:
         self._logged: dict[str, str] = {}
         nodes.directory.on_change = self._save_now.set
 
+    async def use(self, nodes: Nodes) -> None:
+        """Changes to other endpoints or credentials. Call it while `follow` does not run."""
+        old, self._nodes = self._nodes, nodes
+        nodes.directory.restore(old.directory.snapshot())
+        nodes.directory.on_change = self._save_now.set
+        log.info("using the changed endpoints or credentials")
+        await old.close()
+
     async def follow(self) -> None:
         """Raises CoordError if the router can never work with its settings."""
         await first_of(
             self._nodes.follow(self._on_view), self._confirm(), self._report(), self._save()
         )
 
-    async def leave(self) -> None:
-        with suppress(CoordError):  # The registration then expires.
-            await self._nodes.report(self._identity, leave=True)
+    async def close(self) -> None:
+        """Call it when the proxy has stopped."""
+        if self._registered:
+            with suppress(CoordError):  # The registration then expires.
+                await self._nodes.report(self._identity, leave=True)
+        await self._nodes.close()
 
     async def steer(self, proxy: Proxy) -> NoReturn:
         """Raises what the proxy raises."""
@@ -186,20 +197,26 @@ class Router:
 
     async def _confirm(self) -> NoReturn:
         """While callers are held, tests whether the nodes are still there to end that."""
+        failed_at = None
         while True:
             if self._remembered or self._view.state != SlotState.SERVING.value:
-                asked_at = self._view
+                asked_at = self._view.grant, self._view.state
                 try:
                     self._on_view(await self._nodes.read(), confirmed=True)
                     self._log("nodes", "")
+                    failed_at = None
                 except NotFound as error:
                     self._log("nodes", f"{error.message}; waiting for it", logging.WARNING)
                 except CoordError as error:
                     refused = isinstance(error, Rejected) and not isinstance(error, TooMuch)
                     if refused and not self._view.cluster:
                         raise
-                    if self._view.grant == asked_at.grant and self._view.state == asked_at.state:
+                    # One failure may be a slow election. News from a watch starts the count anew.
+                    if self._remembered or failed_at == (self._view.grant, self._view.state):
                         self._lose_nodes(error)
+                    failed_at = asked_at
+            else:
+                failed_at = None
             await asyncio.sleep(RETRY_S)
 
     def _lose_nodes(self, error: CoordError) -> None:

@@ -7,7 +7,7 @@ import os
 import socket
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
-from typing import Final
+from typing import Final, NoReturn
 
 from coord.errors import ConfigError, CoordError, StorageError
 from coord.net.addresses import join_address
@@ -27,48 +27,73 @@ RESTART_PAUSE_S: Final = 1.0
 """The shortest time between two starts of the proxy."""
 
 
-async def run_router(settings: RouterSettings, nodes: Nodes, stop: asyncio.Event) -> None:
-    """Runs until `stop` is set. Raises CoordError if the router cannot start."""
+async def run_router(
+    settings: RouterSettings,
+    nodes: Nodes,
+    stop: asyncio.Event,
+    new_nodes: asyncio.Queue[Nodes] | None = None,
+) -> None:
+    """Runs until `stop` is set. Each client from `new_nodes` replaces the previous one. Raises
+    CoordError if the router cannot start."""
     async with AsyncExitStack() as stack:
-        stack.push_async_callback(nodes.close)
         stack.callback(os.close, _lock_state(settings))
-        listening = stack.enter_context(ExitStack())
-        create_proxy = await _prepare_proxy(settings, listening)
         router = Router(settings, nodes)
-        proxy = create_proxy()
+        stack.push_async_callback(router.close)
+        listening = stack.enter_context(ExitStack())
+        proxies = _Proxies(await _prepare_proxy(settings, listening))
+        stack.push_async_callback(proxies.stop)
+        stack.callback(listening.close)  # New callers are refused while the proxy stops.
+        await proxies.start()
+        log.info("listening on %s", join_address(settings.host, settings.port))
+        ServiceManager().notify(READY="1")
+        following = _follow(router, new_nodes or asyncio.Queue())
+        await first_of(following, proxies.keep_running(router), stop.wait())
 
-        async def keep_running() -> None:
-            nonlocal proxy
-            loop = asyncio.get_running_loop()
-            while True:
-                started_s = loop.time()
-                try:
-                    await first_of(router.steer(proxy), _fail_when_ended(proxy))
-                except (OSError, CoordError) as error:
-                    log.error("restarting the proxy: %s", str(error) or "it does not answer")
-                while True:
-                    await proxy.stop()
-                    await asyncio.sleep(started_s + RESTART_PAUSE_S - loop.time())
-                    proxy, started_s = create_proxy(), loop.time()
-                    try:
-                        await proxy.start()
-                        break
-                    except (OSError, CoordError) as error:
-                        log.error("cannot start the proxy: %s", str(error) or "it does not answer")
 
+class _Proxies:
+    """One proxy process after another."""
+
+    def __init__(self, create: Callable[[], Proxy]) -> None:
+        self._create = create
+        self._proxy: Proxy | None = None
+
+    async def start(self) -> None:
+        """Raises CoordError."""
+        self._proxy = self._create()
         try:
+            await self._proxy.start()
+        except OSError as error:
+            raise CoordError(f"cannot start the proxy: {_cause(error)}") from None
+
+    async def stop(self) -> None:
+        if self._proxy is not None:
+            await self._proxy.stop()
+            self._proxy = None
+
+    async def keep_running(self, router: Router) -> NoReturn:
+        loop = asyncio.get_running_loop()
+        while True:
+            next_start_s = loop.time() + RESTART_PAUSE_S
             try:
-                await proxy.start()
-            except OSError as error:
-                cause = str(error) or "it does not answer"
-                raise CoordError(f"cannot start the proxy: {cause}") from None
-            log.info("listening on %s", join_address(settings.host, settings.port))
-            ServiceManager().notify(READY="1")
-            stack.push_async_callback(router.leave)
-            await first_of(router.follow(), keep_running(), stop.wait())
-        finally:
-            listening.close()
-            await proxy.stop()
+                if self._proxy is None:
+                    await self.start()
+                assert self._proxy is not None
+                await first_of(router.steer(self._proxy), _fail_when_ended(self._proxy))
+            except (OSError, CoordError) as error:
+                log.error("restarting the proxy: %s", _cause(error))
+            await self.stop()
+            await asyncio.sleep(next_start_s - loop.time())
+
+
+def _cause(error: Exception) -> str:
+    return str(error) or "it does not answer"
+
+
+async def _follow(router: Router, new_nodes: asyncio.Queue[Nodes]) -> NoReturn:
+    while True:
+        changed = asyncio.create_task(new_nodes.get())
+        await first_of(router.follow(), asyncio.wait_for(changed, None))
+        await router.use(changed.result())
 
 
 async def _fail_when_ended(proxy: Proxy) -> None:

@@ -21,13 +21,19 @@ def check_ports(tables: Sequence[Table], members: Sequence[MemberConfig]) -> Non
         public_host, public_port = _split(member.member.failsafe_address)
         public = (public_host or host, public_port or port)
         what = f"the failsafe port of {member.name}"
-        other = next((name for name, at, n in used if n == port and _overlap(at, host)), "")
+        other = next((name for name, at, n in used if n == port and overlap(at, host)), "")
         if other:
             table.error(key, f"port {port} is also {other}; choose another")
         elif public in advertised:
             table.error("failsafe_address", f"is also {advertised[public]}; choose another")
         used.append((what, host, port))
         advertised.setdefault(public, what)
+
+
+def ports_of(member: MemberConfig) -> list[tuple[str, str, int | None]]:
+    """Every port that the file gives the member, after a description and the host."""
+    _, host, port = _bound(member.member)
+    return [*_other_ports(member), (f"the failsafe port of {member.name}", host, port)]
 
 
 def _bound(identity: Identity) -> tuple[str, str, int | None]:
@@ -51,5 +57,5 @@ def _split(text: str) -> tuple[str, int | None]:
     return "", None
 
 
-def _overlap(one: str, other: str) -> bool:
+def overlap(one: str, other: str) -> bool:
     return one == other or ALL_INTERFACES in (one, other)

@@ -12,12 +12,14 @@ from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.failsafe import check_ports
 from coord.agent.config.member import MemberConfig, read_connection, read_member
+from coord.agent.config.router import read_routers
 from coord.agent.config.service import find_service_state
 from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
 from coord.host_clock import member_clock
+from coord.router.settings import RouterSettings
 
 if TYPE_CHECKING:
     from coord.client.transport.channel import Tls
@@ -43,6 +45,7 @@ class AgentConfig:
 
     members: tuple[MemberConfig, ...]
     """The members that have a program. If there are none, the agent is only a witness."""
+    routers: tuple[RouterSettings, ...]
     endpoints: tuple[str, ...]
     tls: "Tls | None"
     token: str | Path
@@ -95,6 +98,7 @@ def load(
     check_ports(tables, members)
     config = AgentConfig(
         members=tuple(member for member in members if member.program.command),
+        routers=read_routers(top, members, directory, state),
         **connection,
         state=state,
         socket=socket,

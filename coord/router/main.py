@@ -1,0 +1,73 @@
+"""The process of a router that agent.toml configures: `python -m coord.router.main STATE`."""
+
+import os
+
+# gRPC's fork handlers crash forked children. Read when grpc is imported.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+import asyncio
+import logging
+import signal
+import sys
+from pathlib import Path
+
+from coord.client.transport.directory import NodeDirectory
+from coord.errors import CoordError
+from coord.logqueue import stderr
+from coord.router.launch import Launch
+from coord.router.nodes import Nodes
+from coord.router.run import run_router
+
+log = logging.getLogger("coord.router")
+
+
+async def _run(state: Path) -> None:
+    stop, new_nodes = asyncio.Event(), asyncio.Queue[Nodes]()
+
+    def reload() -> None:
+        """Other endpoints or credentials leave the proxy alone. For other settings of the router,
+        this process ends, and the agent starts the next."""
+        nonlocal launch
+        try:
+            old, launch = launch, Launch.read(state)
+            if launch.settings != old.settings:
+                stop.set()
+            elif launch != old:
+                new_nodes.put_nowait(_connect(launch))
+        except (OSError, ValueError, CoordError) as error:
+            log.error("keeping the previous settings: %s", error)
+
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(signal.SIGTERM, stop.set)
+    loop.add_signal_handler(signal.SIGHUP, reload)
+    launch = Launch.read(state)
+    await run_router(launch.settings, _connect(launch), stop, new_nodes)
+
+
+def _connect(launch: Launch) -> Nodes:
+    return Nodes(
+        launch.settings.group,
+        launch.endpoints,
+        tls=launch.tls,
+        token=launch.token_file or launch.token or None,
+        directory=NodeDirectory.of(launch.endpoints, launch.discover, launch.cluster),
+    )
+
+
+def main() -> None:
+    logging.basicConfig(
+        level=logging.INFO,
+        format="%(asctime)s %(levelname)s router: %(message)s",
+        handlers=[stderr],
+    )
+    try:
+        asyncio.run(_run(Path(sys.argv[1])))
+    except CoordError as error:
+        log.error("%s", error.message)
+        sys.exit(1)
+    finally:
+        stderr.flush()
+
+
+if __name__ == "__main__":
+    main()

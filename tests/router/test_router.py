@@ -1,0 +1,207 @@
+"""Routers as real processes, with real nodes, members and HAProxy."""
+
+import asyncio
+import os
+import signal
+import sys
+from contextlib import AsyncExitStack
+
+import pytest
+
+import coord
+from coord.api.v1 import admin_pb2
+from coord.client.transport.directory import NodeDirectory
+from coord.daemon.local import LocalCluster, spawn
+from coord.router.nodes import Nodes
+from tests.support.cluster.failsafe import admin, group, until_ready
+from tests.support.router import (
+    RouterProcess,
+    Service,
+    calling,
+    children_of,
+    has_ended,
+    post,
+    until_answers,
+    until_more,
+)
+from tools.harness.secure_cluster import SecureCluster
+from tools.polling import eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy")]
+
+
+async def join(stack, cluster, name, **options):
+    """A member whose service answers with 500 unless it is primary."""
+    service = await Service(name).listen()
+    service.serving = False
+    stack.push_async_callback(service.close)
+
+    async def promote(grant):
+        service.serving = True
+
+    async def demote(grant):
+        service.serving = False
+
+    member = coord.Member(
+        "payments",
+        name,
+        endpoints=cluster.endpoints,
+        address=f"localhost:{service.port}",
+        on_promote=promote,
+        on_demote=demote,
+        **options,
+    )
+    await stack.enter_async_context(member)
+    return service
+
+
+async def switch_to(cluster, name):
+    await admin(cluster, "Switchover", admin_pb2.SwitchoverRequest(group="payments", to=name))
+
+
+async def registered(cluster):
+    found = await admin(cluster, "GetGroup", admin_pb2.GetGroupRequest(name="payments"))
+    return [router.id for router in found.group.routers]
+
+
+async def until_registered(cluster, *names):
+    async def all_are_listed():
+        return await registered(cluster) == list(names)
+
+    await eventually(all_are_listed)
+
+
+async def test_two_routers_fail_no_request_in_switchovers_and_outages(tmp_path):
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(SecureCluster(tmp_path, group(lease="3s")))
+        one, two = [
+            await stack.enter_async_context(
+                RouterProcess(cluster, port, "--id", name, variables=cluster.variables("member"))
+            )
+            for name, port in zip(("one", "two"), cluster.spare_ports, strict=False)
+        ]
+        security = {"tls": coord.Tls(ca=cluster.ca), "token": cluster.tokens["member"]}
+        a = await join(stack, cluster, "a", **security)
+        await eventually(lambda: a.serving)
+        b = await join(stack, cluster, "b", **security)
+        await until_registered(cluster, "one", "two")
+        async with calling(one.port, two.port) as outcomes:
+            for name in "baba":
+                await switch_to(cluster, name)
+                await until_more(outcomes, name)
+            await until_ready(cluster, successors=2)
+            for name in cluster.nodes:
+                await cluster.kill(name)
+            await until_more(outcomes, "a")
+        assert set(outcomes.values()) == {"a", "b"}
+        assert sorted(a.executed + b.executed) == sorted(outcomes)
+
+        # A dead proxy is replaced, and a killed router takes its proxy along.
+        [proxy] = children_of(one.process.pid)
+        os.kill(proxy, signal.SIGKILL)
+        await eventually(lambda: has_ended(proxy))
+        assert await post(one.port) == "a"
+        [proxy] = children_of(one.process.pid)
+        one.process.kill()
+        await eventually(lambda: has_ended(proxy))
+        assert await post(one.port) == "refused"
+
+        # In failsafe mode the primary still serves, and the restarted router remembers it.
+        await one.start()
+        await one.until_logged("listening on")
+        assert await post(one.port) == "a"
+
+        for name in cluster.nodes:
+            await cluster.start(name)
+        await cluster.ready()
+        await one.until_logged("registered as one")
+        two.process.terminate()
+        assert await two.process.wait() == 0
+        assert await registered(cluster) == ["one"]
+
+
+async def test_a_router_follows_a_move_while_any_one_node_hangs(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.router.nodes.SILENCE_S", 3600)
+    monkeypatch.setattr("coord.client.discovery.SILENCE_S", 3600)
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(LocalCluster(tmp_path))
+        endpoints, views = tuple(cluster.endpoints), []
+        nodes = Nodes(
+            "payments", endpoints, tls=None, token=None, directory=NodeDirectory(endpoints)
+        )
+        stack.push_async_callback(nodes.close)
+        following = asyncio.create_task(nodes.follow(views.append))
+        stack.callback(following.cancel)
+        await eventually(lambda: len(views) >= 3)  # One from each node.
+        leader = await cluster.leader()
+        hung = next(node for node in cluster.nodes.values() if node.name != leader)
+        hung.process.send_signal(signal.SIGSTOP)
+        await join(stack, cluster, "a")
+        await eventually(lambda: any(view.owner == "a" for view in views))
+
+
+async def test_a_router_that_cannot_work_says_why(tmp_path):
+    settings = '[[group]]\nname = "shards"\nslots = 4\n'
+    async with LocalCluster(tmp_path, nodes=1, settings=settings) as cluster:
+        first, second = cluster.spare_ports[:2]
+        async with (
+            RouterProcess(cluster, first, group="shards") as sharded,
+            RouterProcess(cluster, second, group="later") as early,
+        ):
+            assert await sharded.process.wait() == 2
+            await sharded.until_logged("active-active")
+            await early.until_logged("waiting for it")
+            async with RouterProcess(cluster, second, "--state", str(tmp_path / "x")) as same_port:
+                assert await same_port.process.wait() == 1
+                await same_port.until_logged(f"cannot listen on 127.0.0.1:{second}")
+
+
+AGENT_TOML = """
+[member]
+group = "payments"
+id = "standby"
+endpoints = {endpoints}
+nofailover = true
+[process]
+command = "sleep 600"
+[router]
+listen = "127.0.0.1:{port}"
+id = "{name}"
+"""
+
+
+async def test_the_router_of_an_agent_outlives_reloads_and_ends_with_the_agent(tmp_path):
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1))
+        port, config, log = cluster.spare_ports[0], tmp_path / "a.toml", tmp_path / "agent.log"
+
+        def configure(endpoints, name):
+            config.write_text(AGENT_TOML.format(endpoints=endpoints, port=port, name=name))
+
+        async def run_agent(*arguments):
+            command = (sys.executable, "-m", "coord.agent.main", "--config", str(config))
+            return await spawn(*command, *arguments, log=log)
+
+        configure(cluster.endpoints, "first")
+        agent = await run_agent()
+        stack.callback(lambda: agent.returncode is None and agent.kill())
+        await join(stack, cluster, "a")
+        await until_answers(port, "a")
+        async with calling(port) as outcomes:
+            configure([cluster.endpoints[0].replace("127.0.0.1", "localhost")], "first")
+            assert await (await run_agent("reload")).wait() == 0
+            await eventually(lambda: "using the changed endpoints" in log.read_text())
+            await join(stack, cluster, "b")
+            await switch_to(cluster, "b")
+            await until_more(outcomes, "b")
+        assert set(outcomes.values()) == {"a", "b"}
+
+        configure(cluster.endpoints, "second")
+        agent.send_signal(signal.SIGHUP)
+        await until_registered(cluster, "second")
+        assert await post(port) == "b"
+
+        agent.terminate()
+        assert await agent.wait() == 0
+        assert await post(port) == "refused"
+        assert await registered(cluster) == []

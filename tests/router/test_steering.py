@@ -1,0 +1,234 @@
+"""The router's decisions, with scripted nodes and a proxy that only records its orders."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+
+from coord.api.v1 import discovery_pb2, types_pb2
+from coord.client.transport.directory import NodeDirectory
+from coord.errors import CoordError, Unavailable
+from coord.router import router as routers
+from coord.router.addresses import resolve_member
+from coord.router.router import Router, first_of
+from coord.router.settings import RouterSettings
+from coord.router.view import FILE, View
+from tests.support.router import Service
+from tools.polling import eventually
+
+A, B = "10.0.0.1:80", "10.0.0.2:80"
+
+
+def view(index, term, address=A, cluster="main", **slot):
+    owner = address and f"member-{term}"
+    slot = types_pb2.Slot(term=term, owner=owner, owner_address=address, **slot)
+    return View.of(cluster, index, slot)
+
+
+class ScriptedNodes:
+    def __init__(self):
+        self.directory = NodeDirectory(["node:1"])
+        self.directory.cluster.admit(types_pb2.ResponseHeader(cluster_id="main"))
+        self.current = None
+        """None while the nodes are down."""
+        self.reports = []
+        self.has_handshake = True
+        self.on_view = None
+
+    def publish(self, new):
+        self.current = new
+        self.on_view(new)
+
+    async def follow(self, on_view):
+        self.on_view = on_view
+        await asyncio.Future()
+
+    async def read(self):
+        await asyncio.sleep(0.01)
+        if self.current is None:
+            raise Unavailable("no answer")
+        return self.current
+
+    async def report(self, router, *, drained_term=0):
+        if not self.has_handshake:
+            raise CoordError("not implemented")
+        self.reports.append(drained_term)
+        response = discovery_pb2.ReportRouterResponse()
+        response.lease.FromSeconds(3600)
+        response.drain_timeout.FromMilliseconds(200)
+        return response
+
+
+class RecordingProxy:
+    def __init__(self):
+        self.orders = []
+        self.idle = True
+
+    async def send_to(self, address):
+        self.orders.append(address)
+
+    async def hold(self):
+        self.orders.append("hold")
+
+    async def drain(self):
+        self.orders.append("drain")
+        if not self.idle:
+            await asyncio.Future()
+
+    async def disconnect(self):
+        self.orders.append("disconnect")
+
+    async def until(self, *orders):
+        await eventually(lambda: tuple(self.orders[-len(orders) :]) == orders)
+
+
+@pytest.fixture
+def routing(tmp_path, monkeypatch):
+    monkeypatch.setattr(routers, "RETRY_S", 0.02)
+
+    @asynccontextmanager
+    async def routing(current=None, group="payments"):
+        nodes, proxy = ScriptedNodes(), RecordingProxy()
+        nodes.current = current
+        settings = RouterSettings(group=group, host="*", port=80, id="r", state=tmp_path)
+        router = Router(settings, nodes)
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(first_of(router.follow(), router.steer(proxy)))
+            await eventually(lambda: nodes.on_view)
+            yield nodes, proxy
+            running.cancel()
+
+    return routing
+
+
+async def until_saved(folder, term):
+    await eventually(
+        lambda: json.loads((folder / FILE).read_text())["view"]["term"] == term, ignoring=(OSError,)
+    )
+
+
+@pytest.mark.parametrize("state", ["starting", "failing", "of a later release"])
+async def test_an_owner_gets_callers_only_while_it_serves(routing, state):
+    async with routing(view(1, 1, state="serving")) as (nodes, proxy):
+        await proxy.until(A)
+        nodes.publish(view(2, 1, state=state))
+        await proxy.until(A, "hold")
+        nodes.publish(view(3, 1, state="serving"))
+        await proxy.until(A, "hold", A)
+
+
+async def test_a_new_term_at_the_same_address_ends_the_old_connections(routing):
+    async with routing(view(1, 1)) as (nodes, proxy):
+        await proxy.until(A)
+        nodes.publish(view(2, 2))
+        await proxy.until(A, "disconnect", A)
+
+
+@pytest.mark.parametrize("state", ["", "draining", "starting", "failing"])
+async def test_a_drain_is_reported_at_once_and_withdrawn_if_the_move_is_abandoned(routing, state):
+    async with routing(view(1, 7)) as (nodes, proxy):
+        await proxy.until(A)
+        nodes.publish(view(2, 7, state=state, moving_to="*"))
+        await eventually(lambda: nodes.reports[-1] == 7)
+        nodes.publish(view(3, 7))
+        await proxy.until(A, "drain", A)
+        await eventually(lambda: nodes.reports[-1] == 0)
+
+
+async def test_connections_that_outlast_the_drain_are_closed(routing):
+    async with routing(view(1, 7)) as (nodes, proxy):
+        await proxy.until(A)
+        proxy.idle = False
+        nodes.publish(view(2, 7, moving_to="*"))
+        await eventually(lambda: nodes.reports[-1] == 7)
+        assert proxy.orders[-2:] == ["drain", "disconnect"]
+
+
+async def test_a_move_without_the_handshake_does_not_wait_for_the_drain(routing, monkeypatch):
+    monkeypatch.setattr(routers, "DRAIN_TIMEOUT_S", 3600)
+    async with routing() as (nodes, proxy):
+        nodes.has_handshake, proxy.idle = False, False
+        nodes.publish(view(2, 1, moving_to="*"))
+        await proxy.until("drain")
+        nodes.publish(view(3, 2, B))
+        await proxy.until("drain", B)
+
+
+async def test_the_owner_gets_callers_again_if_the_nodes_vanish_during_a_drain(routing):
+    async with routing(view(1, 1)) as (nodes, proxy):
+        await proxy.until(A)
+        nodes.publish(draining := view(2, 1, moving_to="*"))
+        await eventually(lambda: nodes.reports[-1] == 1)
+        nodes.current = None
+        await proxy.until("drain", A)
+        nodes.current = draining
+        await proxy.until("drain", A, "drain")
+
+
+async def test_a_stale_node_is_ignored_but_a_restored_cluster_is_followed(routing):
+    async with routing(view(9, 2, B)) as (nodes, proxy):
+        await proxy.until(B)
+        nodes.on_view(view(8, 1, A))
+        await asyncio.sleep(0.05)
+        assert A not in proxy.orders
+        nodes.publish(view(1, 3, A, cluster="restored"))
+        await proxy.until(B, "disconnect", A)
+
+
+async def test_the_remembered_primary_is_used_only_if_no_node_answers(routing, tmp_path):
+    async with routing(view(9, 1, A)):
+        await until_saved(tmp_path, 1)
+    async with routing() as (nodes, proxy):
+        nodes.on_view(view(8, 1, B))
+        await proxy.until(A)
+        assert B not in proxy.orders
+    async with routing(view(3, 2, B)) as (_, proxy):  # The cluster was set up again.
+        await proxy.until(B)
+        assert A not in proxy.orders
+
+
+async def test_the_file_of_another_group_or_a_damaged_one_is_ignored(routing, tmp_path, caplog):
+    async with routing(view(9, 1, A)):
+        await until_saved(tmp_path, 1)
+    saved = (tmp_path / FILE).read_text()
+    for group, content in (
+        ("orders", saved),
+        ("payments", saved[:20]),
+        ("payments", saved.replace('"index": 9', '"index": "9"')),
+    ):
+        (tmp_path / FILE).write_text(content)
+        caplog.clear()
+        async with routing(group=group) as (_, proxy):
+            await eventually(lambda: "the nodes do not answer" in caplog.text)
+            await asyncio.sleep(0.02)
+            assert set(proxy.orders) == {"hold"}
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "10.0.0.1",
+        "http://10.0.0.1:80",
+        "10.0.0.1:80; disable frontend callers",
+        "10.0.0.1 port 1\nshutdown frontend callers:80",
+        "[fe80::1%x;shutdown frontend callers]:80",
+        "0.0.0.0:80",
+    ],
+)
+async def test_an_unusable_address_does_not_reach_the_proxy(routing, caplog, address):
+    async with routing(view(1, 1, address)) as (nodes, proxy):
+        await eventually(lambda: "cannot use" in caplog.text)
+        nodes.publish(view(2, 2, B))
+        await proxy.until(B)
+        assert set(proxy.orders) <= {"hold", B}
+
+
+async def test_a_host_name_leads_to_the_address_that_accepts_connections(monkeypatch):
+    async def resolve(host):
+        return ["127.0.0.2", "127.0.0.1"]
+
+    monkeypatch.setattr("coord.router.addresses.resolve", resolve)
+    service = await Service("a").listen()
+    assert await resolve_member(f"both.example:{service.port}") == service.address
+    await service.close()
