@@ -83,6 +83,7 @@ async def test_no_acknowledged_commit_is_lost_and_two_servers_never_accept_write
         # A commit that waits for a lost standby is released even if no other client writes.
         # PostgreSQL itself rechecks only when the other standby reports, which takes 15 s here.
         assert await group.wait_until_healthy() == third
+        assert "rewinding" not in group.log(second)  # It had handed over cleanly.
         await group.kill_host(second)
         started_s = time.monotonic()
         async with await group.connect(third) as connection:
