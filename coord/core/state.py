@@ -118,7 +118,8 @@ class Slot:
     forced: bool = field(default=False, repr=False)
     """An operator's failover granted this term. From feature level 3."""
     starting: LogIndex = field(default=LogIndex(0), repr=False)
-    """Until the owner begins to serve: the log index of the grant. From feature level 8."""
+    """Until the owner begins to serve: the log index of the grant with which it began to start.
+    From feature level 8."""
     not_serving: bool = field(default=False, repr=False)
     """The owner has a `Session.not_serving`. From feature level 8."""
 

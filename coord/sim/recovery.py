@@ -8,6 +8,7 @@ from coord.core.ids import SlotIndex
 from coord.core.planning.ranking import Report
 from coord.core.planning.requests import failover
 from coord.core.planning.routers import DRAIN_TIMEOUT_MS
+from coord.core.serving import owner_serves, slot_state
 from coord.core.state import FailoverMode, Group
 from coord.errors import Rejected
 from coord.sim.cluster.identity import SPARE
@@ -102,6 +103,8 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
                     f"{plan.name}/{index}: {' and '.join(primaries) or 'nobody'} acts as primary, "
                     f"but the recorded owner is {owner.member if owner else 'nobody'}"
                 )
+            elif primaries and not owner_serves(slot):
+                problems.append(f"{plan.name}/{index} is {slot_state(slot).value}")
     for member in sim.members:
         if member.tracker.session not in state.handles:
             problems.append(f"{member.key} has no session")

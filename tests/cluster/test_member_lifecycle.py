@@ -4,6 +4,7 @@ import asyncio
 import re
 import sys
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest_asyncio
 import coord
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import AlreadyExists
+from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
@@ -20,6 +22,7 @@ TIMEOUT_S = 60
 GROUPS = "".join(
     f'[[group]]\nname = "{name}"\nlease = "2s"\n' for name in ("payments", "twice", "failing")
 )
+GROUPS += '[[group]]\nname = "hanging"\nserve_timeout = "3s"\n'
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -33,6 +36,22 @@ async def test_an_id_whose_holder_keeps_renewing_is_refused(cluster):
         await first.until_primary()
         with pytest.raises(AlreadyExists, match=r"live elsewhere.*lease of 2000 ms"):
             await coord.SharedConnection(endpoints=cluster.endpoints).member("twice", "a").start()
+
+
+async def test_a_member_whose_start_hangs_gives_its_slot_to_one_that_serves(cluster):
+    async def hang(grant):
+        await asyncio.Event().wait()
+
+    async def shows(owner, state):
+        status = await cluster.status("n1")
+        (slot,) = next(group.slots for group in status.groups if group.name == "hanging")
+        return (slot.owner, slot.state) == (owner, state)
+
+    options = {"endpoints": cluster.endpoints}
+    async with asyncio.timeout(TIMEOUT_S), coord.Member("hanging", "a", on_promote=hang, **options):
+        await eventually(partial(shows, "a", "starting"))
+        async with coord.Member("hanging", "b", **options):
+            await eventually(partial(shows, "b", "serving"))
 
 
 async def test_a_healthy_member_takes_over_from_two_that_fail_slowly(cluster):

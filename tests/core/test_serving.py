@@ -7,6 +7,7 @@ import pytest
 from coord.core import commands as c
 from coord.core.events import ServingChanged, SlotsChanged, TakenOver
 from coord.core.fsm.restore import restore_state
+from coord.core.planning.explain import explain
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
 from coord.core.serving import slot_state
@@ -143,6 +144,7 @@ def test_an_owner_that_does_not_serve_in_time_is_asked_to_release():
     cluster.say("a", "no licence")
     cluster.wait(TIMEOUT_MS - 50)
     assert cluster.slots[0].release is None
+    assert "does not serve for 2000 ms is replaced" in explain(cluster.view, "payments").summary[1]
     cluster.wait(50)
     assert cluster.primary() == "a"
     cluster.obey()
@@ -265,6 +267,15 @@ def test_a_failover_whose_successor_never_served_is_not_fast_and_nor_is_the_next
     assert (served.successor_state, served.total.ToMilliseconds()) == ("served", 3010)
     stats = summarize_delays(cluster.history, objective_ms=5000)
     assert (stats.failovers, stats.within_objective) == (2, 1)
+
+
+def test_a_start_goes_on_if_the_slot_returns_to_the_same_session():
+    cluster = Cluster("a")
+    cluster.wait(3000)
+    cluster.release("a")
+    cluster.serve(delay_ms=10)
+    (transition,) = map(transition_to_proto, cluster.history)
+    assert (transition.successor_state, transition.total.ToMilliseconds()) == ("served", 3010)
 
 
 def test_a_drain_moves_the_next_group_when_the_successor_serves():

@@ -53,6 +53,10 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
             for key in ("warnings", "condition", "summary"):
                 del output["group"][key]  # Not stored: each release derives them itself.
         before["group"]["spec"].setdefault("failsafe", "0s")  # Since feature level 5.
+        before["group"]["spec"].setdefault("serve_timeout", "0s")  # Since level 8.
+        before["group"].setdefault("routers", [])
+        for slot in before["group"]["slots"]:
+            slot.update(state="vacant", state_detail="")
         assert after["group"] == before["group"]
         assert await feature_level(cluster) == FEATURE_LEVEL
 

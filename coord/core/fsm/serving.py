@@ -77,19 +77,19 @@ def _confirm(state: State, name: GroupName, taken: Taken) -> list[Event]:
 def _begin_to_serve(state: State, name: GroupName, entries: dict[int, Taken]) -> list[Event]:
     group = state.groups[name]
     slots = list(group.slots)
-    delays_ms: dict[LogIndex, list[int]] = defaultdict(list)
+    ends: dict[LogIndex, list[tuple[WallMs, int]]] = defaultdict(list)
     for index, taken in entries.items():
         slot = slots[index]
-        delays_ms[slot.starting].append(max(1, taken.delay_ms))
+        ends[slot.starting].append((slot.granted_at_ms, taken.delay_ms))
         slots[index] = replace(slot, starting=LogIndex(0))
         if (member := state.members[name][slot.last_member]).passed_over_ms:
             served = replace(member, passed_over_ms=0, passed_over_at_ms=WallMs(0))
             state.mutable_members(name)[member.id] = served
-    slowest_ms = max(group.slowest_start_ms, *map(max, delays_ms.values()))
+    slowest_ms = max(group.slowest_start_ms, 1, *(one.delay_ms for one in entries.values()))
     state.groups[name] = replace(group, slots=tuple(slots), slowest_start_ms=slowest_ms)
     events: list[Event] = [ServingChanged(name)]
-    for granted, delays in delays_ms.items():
-        transition = _count_down(state, name, granted, len(delays), max(delays))
+    for granted, starts in ends.items():
+        transition = _end_starts(state, name, granted, starts)
         if transition is not None and transition.acknowledged_ms:
             events.append(TakenOver(transition))
     return events
@@ -99,20 +99,23 @@ def record_unserved(
     state: State, name: GroupName, lost: Sequence[tuple[Slot, Cause]], at_ms: WallMs
 ) -> None:
     """Records that these slots, as they were, have lost their owners while starting."""
-    by_grant: dict[tuple[LogIndex, bool], list[int]] = defaultdict(list)
+    ends: dict[tuple[LogIndex, bool], list[tuple[WallMs, int]]] = defaultdict(list)
     for slot, cause in lost:
-        lasted_ms = max(1, at_ms - slot.granted_at_ms)
+        start = (slot.granted_at_ms, at_ms - slot.granted_at_ms)
         # Slots are rebalanced whether or not their owner has had the time to start.
-        by_grant[slot.starting, cause != Cause.REBALANCED].append(lasted_ms)
-        if {cause, slot.release and slot.release.cause} & {Cause.RELEASED, Cause.UNHEALTHY}:
-            _pass_over(state, name, slot, at_ms)
-    for (granted, unserved), lasted in by_grant.items():
-        _count_down(state, name, granted, len(lasted), max(lasted), unserved=unserved)
+        ends[slot.starting, cause != Cause.REBALANCED].append(start)
+    for (granted, unserved), starts in ends.items():
+        _end_starts(state, name, granted, starts, unserved=unserved)
 
 
-def _pass_over(state: State, name: GroupName, slot: Slot, at_ms: WallMs) -> None:
-    """The period doubles with each failed start, and is twice as long as that start lasted. So
-    members that all start slowly get ever more time, and do not trade the slot for ever."""
+def pass_over(state: State, name: GroupName, slot: Slot, cause: Cause, at_ms: WallMs) -> None:
+    """Others are preferred to the owner of this starting slot, if it gave up or took too long.
+
+    The period doubles with each failed start, and is twice as long as that start lasted. So
+    members that all start slowly get ever more time, and do not trade the slot for ever.
+    """
+    if not {cause, slot.release and slot.release.cause} & {Cause.RELEASED, Cause.UNHEALTHY}:
+        return
     member = state.members[name].get(slot.last_member)
     if member is None or slot.granted_at_ms < member.passed_over_at_ms:
         return  # Another slot of the same start has been counted.
@@ -124,20 +127,21 @@ def _pass_over(state: State, name: GroupName, slot: Slot, at_ms: WallMs) -> None
     )
 
 
-def _count_down(
+def _end_starts(
     state: State,
     name: GroupName,
     index: LogIndex,
-    count: int,
-    delay_ms: int,
+    starts: Sequence[tuple[WallMs, int]],
     *,
     unserved: bool = False,
 ) -> Transition | None:
-    """`count` slots of the transition at `index` are no longer starting. The last one ends it."""
+    """Some slots of the transition at `index` are no longer starting. `starts` has the time of each
+    one's latest grant, and how long it was starting from then on."""
     old = next((one for one in reversed(state.history.get(name, ())) if one.index == index), None)
     if old is None:
         return None
-    new = replace(old, starting=old.starting - count)
+    delay_ms = max(1, *(max(0, at_ms - old.at_ms) + lasted_ms for at_ms, lasted_ms in starts))
+    new = replace(old, starting=old.starting - len(starts))
     if unserved:
         new = replace(new, unserved_ms=max(new.unserved_ms, delay_ms))
     elif not new.starting and not new.unserved_ms:

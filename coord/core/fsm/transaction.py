@@ -20,7 +20,7 @@ from coord.core.events import (
     Opened,
     SlotsChanged,
 )
-from coord.core.fsm.serving import record_unserved
+from coord.core.fsm.serving import pass_over, record_unserved
 from coord.core.ids import (
     NO_SESSION,
     TERM_COUNTER_BITS,
@@ -71,7 +71,8 @@ class Transaction:
         self._before: dict[GroupName, dict[SlotIndex, Slot]] = {}
         self._causes: dict[GroupName, Cause] = {}
         self._changed_groups: dict[GroupName, None] = {}
-        self._unserved: dict[GroupName, list[tuple[Slot, Cause]]] = {}
+        self._unserved: dict[GroupName, dict[SlotIndex, Cause]] = {}
+        """The slots that were vacated while they were starting."""
 
     # ---- slots ----
 
@@ -96,7 +97,7 @@ class Transaction:
             return
         self._causes.setdefault(group, cause)
         if old.starting:
-            self._unserved.setdefault(group, []).append((old, cause))
+            self._unserved.setdefault(group, {})[slot] = cause
         keep_request = self.state.feature_level >= GRANT_RULES_LEVEL
         self.put_slot(
             group,
@@ -276,8 +277,8 @@ class Transaction:
 
     def finish(self) -> list[Event]:
         """Writes the slots back, records the transitions, and returns the entry's events."""
-        for group, lost in self._unserved.items():
-            record_unserved(self.state, group, lost, self.at_ms)
+        for group, causes in self._unserved.items():
+            self._end_starts(group, causes)
         for group, slots in self._slots.items():
             record = self.state.groups[group]
             self.state.groups[group] = replace(record, slots=_trim_slots(slots, record.spec.slots))
@@ -290,6 +291,17 @@ class Transaction:
                 self.forget_group(group)
             self.events.append(GroupChanged(group))
         return self.events
+
+    def _end_starts(self, group: GroupName, causes: dict[SlotIndex, Cause]) -> None:
+        slots, lost = self._slots[group], []
+        for index, cause in causes.items():
+            old = self._before[group][index]
+            pass_over(self.state, group, old, cause, self.at_ms)
+            if _is_move(old, slots[index]):
+                lost.append((old, cause))
+            else:  # No transition is recorded, so the earlier one goes on.
+                slots[index] = replace(slots[index], starting=old.starting)
+        record_unserved(self.state, group, lost, self.at_ms)
 
     def forget_group(self, group: GroupName) -> None:
         """Deletes a group. `highest_term` stays, so a new group of that name never reuses a
@@ -320,8 +332,7 @@ class Transaction:
                 new=slots[slot].last_member if slots[slot].owner != NO_SESSION else MemberId(""),
             )
             for slot, old in before.items()
-            if old.owner != slots[slot].owner
-            or (slots[slot].forced and old.term != slots[slot].term)
+            if _is_move(old, slots[slot])
         ]
         if not moves:
             return
@@ -345,6 +356,10 @@ class Transaction:
         past = self.state.history.get(group, ())
         self.state.history[group] = history.append_transition(past, transition)
         self.events.append(Moved(transition))
+
+
+def _is_move(old: Slot, new: Slot) -> bool:
+    return old.owner != new.owner or (new.forced and old.term != new.term)
 
 
 def _trim_slots(slots: list[Slot], configured: int) -> tuple[Slot, ...]:

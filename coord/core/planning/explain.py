@@ -26,6 +26,7 @@ from coord.core.planning.failsafe_status import (
     list_unregistered,
     successor_state,
 )
+from coord.core.planning.not_serving import is_timed, serve_timeout_ms
 from coord.core.planning.ranking import Ranking, why_unfit
 from coord.core.planning.requests import get_group, list_losses
 from coord.core.planning.view import View
@@ -75,6 +76,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
     if view.state.quiet_ms:
         summary.append(f"The wait after the restore can be ended: {END_RESTORE_WAIT}")
+    summary += _describe_serve_timeout(group)
     summary += _describe_failsafe(view, group)
     lost = _find_lost_sessions(view, group, what_if)
     affected = [SlotIndex(index) for index, slot in enumerate(group.slots) if slot.owner in lost]
@@ -137,6 +139,20 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )
+
+
+def _describe_serve_timeout(group: Group) -> list[str]:
+    if not any(is_timed(group, slot) for slot in group.slots):
+        return []
+    if (timeout_ms := serve_timeout_ms(group)) is None:
+        return [
+            f"There is no time limit for an owner to serve; set one with: "
+            f"coordctl group set {group.name} --serve-timeout DURATION"
+        ]
+    return [
+        f"An owner that does not serve for {timeout_ms} ms is replaced, if failover is automatic "
+        f"and a healthy member has all its data."
+    ]
 
 
 def _describe_failsafe(view: View, group: Group) -> list[str]:

@@ -20,6 +20,11 @@ def serve_timeout_ms(group: Group) -> int | None:
     return max(DEFAULT_TIMEOUT_MS, SLOWEST_START_FACTOR * group.slowest_start_ms)
 
 
+def is_timed(group: Group, slot: Slot) -> bool:
+    """A database that is failing, but healthy, waits for a standby: a move would not help it."""
+    return bool(slot.starting) or (slot.not_serving and not group.data)
+
+
 class ServeTimers:
     """Since when this leader has seen each slot of one group without service."""
 
@@ -32,8 +37,7 @@ class ServeTimers:
         previous, self._since_ms = self._since_ms, {}
         left_ms: dict[SlotIndex, int] = {}
         for index, slot in enumerate(group.slots):
-            # A database that is healthy, but failing, waits for a standby: a move would not help.
-            if timeout_ms and (slot.starting or (slot.not_serving and not group.data)):
+            if timeout_ms and is_timed(group, slot):
                 key = (slot.term, _not_serving_since_ms(view, slot))
                 since_ms = self._since_ms[key] = previous.get(key, now_ms)
                 left_ms[SlotIndex(index)] = since_ms + timeout_ms - now_ms

@@ -163,6 +163,8 @@ def _health_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
 def _objective_warnings(state: State, group: Group) -> list[str]:
     """Considers only the last failover, since older ones may have had other settings."""
     last = last_failover(state.history.get(group.name, ()))
+    if last is not None and last.unserved_ms and group.spec.objective_ms:
+        return ["the last failover missed the objective: its successor never served"]
     if last is None or not 0 < group.spec.objective_ms < last.delay_ms:
         return []
     return [
