@@ -258,8 +258,9 @@ class Supervisor:
 
     @property
     def tolerated(self) -> str:
-        """The causes of `tolerated_checks`; empty if there are none."""
-        return "; ".join(self.tolerated_checks().values())
+        """The failures that had no consequence because of a pause; empty if there are none."""
+        overdue = [self._describe_late_start()] if self._overdue else []
+        return "; ".join([*self.tolerated_checks().values(), *overdue])
 
     def tolerated_checks(self) -> dict[str, str]:
         """The unhealthy checks that had no consequence because of a pause, each with its cause."""
@@ -516,6 +517,11 @@ class Supervisor:
         causes = ((name, self._health[name].cause) for name in self._pending_checks())
         return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
 
+    def _describe_late_start(self) -> str:
+        timeout_ms, missing = self.rules.start_timeout_ms, ", ".join(self._pending_checks())
+        reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
+        return "; ".join(filter(None, (reason, self._pending_causes())))
+
     def _missing_address(self) -> str:
         if ADDRESS_CHECK not in self._health or self._confirmed == self.active_grant:
             return ""
@@ -558,12 +564,9 @@ class Supervisor:
 
     def _reconcile(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = []
-        timeout_ms = self.rules.start_timeout_ms
         late = self._spawned and now >= self._start_deadline_ms()
         if self.phase == Phase.STARTING and late:
-            missing = ", ".join(self._pending_checks())
-            reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
-            reason = "; ".join(filter(None, (reason, self._pending_causes())))
+            reason = self._describe_late_start()
             if not self.paused:
                 actions += [*self._handle_failure(now, reason), *self._stop(reason)]
             elif not self._overdue:

@@ -385,6 +385,7 @@ def test_a_pause_suspends_the_start_timeout_but_not_the_lease():
     harness = primary(always=False, checks={"it": CheckRule()}, start_timeout_ms=100)
     harness.do("set_paused", True)
     assert harness.wait(1000) == []
+    assert "not ready within 100 ms" in harness.supervisor.not_serving
     assert harness.wait(LEASE_MS) == [Stop("it is no longer primary")]
 
     harness = primary(always=False, checks={"it": CheckRule()}, start_timeout_ms=100)
