@@ -126,6 +126,8 @@ class SessionRunner:
             self._run_actions,
         )
         self._report = member_pb2.Beat()
+        self._reporting_session = b""
+        """A session for which the nodes have recorded that the member reports serving."""
         self.owners: dict[int, Primary] = {}
         self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator, and when promises extend the lease."""
@@ -347,6 +349,7 @@ class SessionRunner:
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
+        message.reports_serving = action.session != self._reporting_session
         message.not_serving = self.serving.why_not(message.detail)
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
@@ -388,7 +391,10 @@ class SessionRunner:
         match response.WhichOneof("kind"):
             case "acks":
                 self._registration.follow_cluster()
+                index = response.header.applied_index
                 for ack in response.acks.acks:
+                    if actions := tracker.check_log(now, ack.session_id, ack.sequence, index):
+                        self._run_actions(actions)
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
                 self.changes.notify()
             case "roles":
@@ -443,6 +449,8 @@ class SessionRunner:
 
     def _handle_opened(self, opened: member_pb2.Opened) -> None:
         self._joiner.handle_opened(opened)
+        if opened.reports_serving:
+            self._reporting_session = opened.session_id
         self._run_actions(
             self._tracker.opened(
                 self._now(),

@@ -178,6 +178,8 @@ class _SentHeartbeat:
     at_ms: MemberMs
     taken: tuple[tuple[int, int], ...]
     promotions: int
+    index: int
+    """That of the newest roles at the time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -389,6 +391,16 @@ class LeaseTracker:
             if self._repeat_at is None:
                 self._repeat_at = now + self.lease_ms
         return actions + self._due(now)
+
+    def check_log(self, now: MemberMs, session: bytes, sequence: int, index: int) -> list[Action]:
+        """A node at log `index` (0: unknown) has acknowledged the heartbeat. That is later than all
+        roles seen before it was sent, unless the nodes run on an old copy of their data. Rule 5
+        would then hide their grants from this session, so it is replaced."""
+        sent = self._sent.get(sequence)
+        if session != self.session or sent is None or not 0 < index < sent.index:
+            return []
+        why = f"the nodes have gone back from log index {sent.index} to {index}"
+        return self.closed(now, session, "refused", why)
 
     def roles(
         self,
@@ -671,7 +683,7 @@ class LeaseTracker:
             self._confirmed_at = now
         # Terms that are held back are reported as soon as the member can serve.
         self._confirm_soon = bool(self._unconfirmed) and not taken
-        self._sent[self._sequence] = _SentHeartbeat(now, taken, self._promotions)
+        self._sent[self._sequence] = _SentHeartbeat(now, taken, self._promotions, self._index)
         if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]
         actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
