@@ -155,9 +155,24 @@ class HAProxy:
         await asyncio.sleep(at_s - asyncio.get_running_loop().time())
         try:
             await self._order(f"shutdown sessions server {BACKEND}/{server}")
+            # HAProxy 2.6 misses a connection that was retried from the queue. IDs are reused, so
+            # only one that is not about to end by itself may be named.
+            if missed := await self._list_sessions(server):
+                await asyncio.sleep(POLL_S)
+                for session in missed & await self._list_sessions(server):
+                    await self._ask(f"shutdown session {session}")
         except (OSError, CoordError):
             assert self._child is not None
             self._child.send_signal(signal.SIGKILL)
+
+    async def _list_sessions(self, server: str) -> set[str]:
+        """The IDs of a server's established connections, which have the state 8."""
+        lines = (await self._ask("show sess")).splitlines()
+        return {
+            line.partition(":")[0]
+            for line in lines
+            if f" be={BACKEND} srv={server} " in line and " scb=[8," in line
+        }
 
     async def _statistics(self) -> dict[str, dict[str, str]]:
         """The rows of the backend and its servers, by name."""

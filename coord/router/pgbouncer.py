@@ -233,7 +233,7 @@ class PgBouncer:
     async def _probe(self, address: str) -> bool:
         clock = asyncio.get_running_loop().time
         began_s = clock()
-        if accepts := await asyncio.to_thread(accepts_logins, address):
+        if accepts := await accepts_logins(address):
             # A distant or busy server must not cause a suspension at every login.
             self._probe_s = max(PROBE_S, 2 * (clock() - began_s))
         return accepts

@@ -16,8 +16,10 @@ from coord.net.addresses import validate_address
 from coord.router.settings import RouterSettings
 
 MAIN_FILE: Final = "pgbouncer.ini"
-ADMIN: Final = "pgbouncer"
-"""The name of the admin console's database, and of its user."""
+CONSOLE: Final = "pgbouncer"
+"""The name of the admin console's database."""
+ADMIN: Final = "coord-router"
+"""The router's user name. It has no password, and can only use the Unix socket."""
 LOGIN_HOLD_MS: Final = 24 * 3600 * 1000
 """How long a login to the server waits while no member serves. Callers' waits end earlier."""
 
@@ -30,9 +32,11 @@ _METHODS: Final = {
 """Values of auth_type, and their names in an HBA file."""
 
 _CONSOLE_RULES: Final = f"""\
-local {ADMIN} {ADMIN} trust
-host {ADMIN} all 0.0.0.0/0 reject
-host {ADMIN} all ::/0 reject
+local {CONSOLE} {ADMIN} trust
+host all {ADMIN} 0.0.0.0/0 reject
+host all {ADMIN} ::/0 reject
+host {CONSOLE} all 0.0.0.0/0 reject
+host {CONSOLE} all ::/0 reject
 """
 """The Unix socket is in a private directory."""
 
@@ -94,12 +98,13 @@ class Configuration:
             # As a global setting, it would also run auth_query in the admin console's database.
             database += " auth_user='{}'".format(self._auth_user.replace("'", "''"))
         files = {key: _read(path) for key, path in self._files.items()}
+        files["auth_file"] = f'"{ADMIN}" ""\n'.encode() + files["auth_file"]
         files["auth_hba_file"] = _CONSOLE_RULES.encode() + (
             files["auth_hba_file"] if self._auth_type == "hba" else self._rules_for_callers()
         )
-        options = self._fixed() | _DEFAULTS | {key: key for key in files} | self._options
-        sections = {"databases": {"*": database}, "users": self._users, "pgbouncer": options}
-        return files | {MAIN_FILE: "".join(map(_section, sections, sections.values())).encode()}
+        options = {**self._fixed(), **_DEFAULTS, **{key: key for key in files}, **self._options}
+        text = _section("databases", {"*": database}) + _section("users", self._users)
+        return files | {MAIN_FILE: (text + _section("pgbouncer", options)).encode()}
 
     def _rules_for_callers(self) -> bytes:
         method = _METHODS[self._auth_type]

@@ -3,37 +3,41 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import psycopg
-from psycopg import pq
-from psycopg.conninfo import make_conninfo
 from psycopg.rows import dict_row
 
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
-from coord.router.pgbouncer_config import ADMIN
+from coord.router.pgbouncer_config import ADMIN, CONSOLE
 
 TIMEOUT_S: Final = 10
+PROBE_TIMEOUT_S: Final = 2
+PROTOCOL_3: Final = bytes((0, 3, 0, 0))
+CANNOT_CONNECT_NOW: Final = b"\0C57P03\0"
+"""The error code of a server that is starting, recovering or stopping. It precedes the message."""
 
 Row = dict[str, Any]
 T = TypeVar("T")
 
 
-def accepts_logins(address: str) -> bool:
-    """Like pg_isready, which needs no password. Blocks for up to 2 s."""
-    host, port = split_address(address)
-    conninfo = make_conninfo(
-        hostaddr=host,
-        port=port,
-        user="coord-router",
-        dbname="postgres",
-        sslmode="prefer",
-        gssencmode="disable",
-        connect_timeout=2,
-    )
-    return pq.PGconn.ping(conninfo.encode()) not in (pq.Ping.REJECT, pq.Ping.NO_RESPONSE)
+async def accepts_logins(address: str) -> bool:
+    """Begins a login and reads the first answer, as pg_isready does. psycopg's `ping` would block
+    the event loop even from a thread, and its `connect` does not report the error's code."""
+    body = PROTOCOL_3 + f"user\0{ADMIN}\0database\0postgres\0\0".encode()
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            reader, writer = await asyncio.open_connection(*split_address(address))
+            with closing(writer):
+                writer.write((4 + len(body)).to_bytes(4) + body)
+                if await reader.readexactly(1) != b"E":
+                    return True
+                return CANNOT_CONNECT_NOW not in await reader.readuntil(b"\0M")
+    except (OSError, EOFError, asyncio.LimitOverrunError):
+        return False
 
 
 class Console:
@@ -107,7 +111,7 @@ class Console:
                 host=f"/proc/self/fd/{directory}",
                 port=self._port,
                 user=ADMIN,
-                dbname=ADMIN,
+                dbname=CONSOLE,
                 connect_timeout=TIMEOUT_S,
                 # These override PGHOSTADDR, PGOPTIONS and PGTARGETSESSIONATTRS.
                 hostaddr="",

@@ -129,8 +129,9 @@ def test_callers_notice_no_switchover_crash_or_frozen_host(make_cluster):
 
         # The pool has idle connections to this host, and its kernel still accepts new ones.
         with callers.connect() as in_flight:
-            in_flight.execute("INSERT INTO shop.t VALUES (-1)")
             with callers.quiet():
+                # Slow, because PgBouncer does not check a connection that it has only just opened.
+                in_flight.execute("INSERT INTO shop.t SELECT -1 FROM pg_sleep(1)")
                 for pid in with_descendants([a.process.pid]):
                     os.kill(pid, signal.SIGSTOP)
             with pytest.raises(psycopg.OperationalError):

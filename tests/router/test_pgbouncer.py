@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from coord.errors import ConfigError
-from coord.router.pgbouncer import PgBouncer
+from coord.router.pgbouncer import LOGIN_DELAY_MS, PgBouncer
 from coord.router.pgbouncer_config import Configuration
 from coord.router.settings import RouterSettings
 from tests.support import pki
@@ -153,7 +153,9 @@ async def test_callers_need_a_password_and_never_reach_the_console(server, start
     for login in ({"password": "wrong"}, {"user": "other"}):
         with pytest.raises(psycopg.OperationalError, match="authentication failed"):
             await proxy.connect(**login)
-    for user in ("shop", "pgbouncer"):
+    with pytest.raises(psycopg.OperationalError, match="login rejected"):
+        await proxy.connect(user="coord-router", password="")
+    for user in ("shop", "pgbouncer", "coord-router"):
         with pytest.raises(psycopg.OperationalError, match=r"not allowed|login rejected"):
             await proxy.connect(user=user, dbname="pgbouncer")
     assert (tmp_path / "pgbouncer").stat().st_mode & 0o777 == 0o700
@@ -209,6 +211,31 @@ async def test_a_drain_waits_for_open_transactions_and_a_move_ends_them(server, 
         assert await value(kept) == "127.0.0.2"
         with pytest.raises(psycopg.OperationalError):
             await slow.execute("COMMIT")
+
+
+async def test_no_connection_to_a_frozen_server_outlasts_a_move(server, start):
+    proxy = await start()
+    await proxy.send_to(f"127.0.0.1:{free_port()}")
+    caller = await proxy.held()
+    await eventually(lambda: proxy._console.suspended)
+    await asyncio.sleep(2 * LOGIN_DELAY_MS / 1000)  # HAProxy now retries the login.
+    await proxy.send_to(server.first)
+    await caller
+    async with await proxy.connect() as retried, await proxy.connect() as abandoned:
+        for connection in (retried, abandoned):
+            await connection.execute("BEGIN")
+        frozen = [await value(one, "SELECT pg_backend_pid()") for one in (retried, abandoned)]
+        try:
+            for pid in frozen:
+                os.kill(pid, signal.SIGSTOP)
+            await abandoned.close()
+            await asyncio.wait_for(proxy.send_to(server.second), 20)
+        finally:
+            for pid in frozen:
+                os.kill(pid, signal.SIGCONT)
+        with pytest.raises(psycopg.OperationalError):
+            await retried.execute("COMMIT")
+    assert await proxy.ask() == "127.0.0.2"
 
 
 def count_sessions(server):
