@@ -219,7 +219,8 @@ function roleOf(group, member) {
 
 function stateDetail(group, member) {
   const slot = group.slots.find(({ owner, state_detail }) => owner === member.id && state_detail);
-  return isCurrent() && slot && html("span.dim", slot.state_detail);
+  if (!isCurrent() || !slot || slot.state_detail === member.detail) return null; // `health` has it.
+  return html("span.dim", slot.state_detail);
 }
 
 const replicates = (group) => group.members.some((member) => member.replication);
