@@ -27,7 +27,7 @@ from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 from tests.support.fencing.postgres import postgres_server
 from tests.support.fencing.redis import redis_server
-from tests.support.requirements import unavailable
+from tests.support.requirements import require, unavailable
 from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
@@ -233,6 +233,19 @@ def check_overrides(testbed):
         run(line.replace("payments", "unused"))
 
 
+def check_routers(testbed):
+    require("haproxy", "pgbouncer")
+    Path("users.txt").write_text('"app" "secret"\n')
+    for line in testbed.take("coordctl router"):
+        listen = f"127.0.0.1:{testbed.cluster.spare_ports[-1]}"
+        command = shlex.split(re.sub(r"(?<=--listen )\S+", listen, line))
+        with Path("router.log").open("w") as log:
+            router = testbed.spawn(*command, stderr=log)
+        wait_for(lambda: "listening on" in Path("router.log").read_text())
+        router.terminate()
+        assert router.wait(TIMEOUT_S) == 0, Path("router.log").read_text()
+
+
 def check_crashes(testbed, lines):
     for line in lines:
         testbed.reset()
@@ -274,6 +287,7 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):
     check_leadership(testbed)
     check_locks(testbed)
     check_overrides(testbed)
+    check_routers(testbed)
     crashes = testbed.take("--now|drill run.*crash")
     removals = testbed.take("member remove") + testbed.take("group delete")
     creations, nodes = testbed.take("group create"), testbed.take("node (add|remove|replace)")

@@ -115,6 +115,20 @@ async def test_a_lost_host_fails_only_the_request_that_it_had(start, port, servi
     kept.close()
 
 
+@pytest.mark.parametrize("protocol", ["http", "tcp"])
+async def test_a_request_that_was_once_held_is_ended_like_any_other(
+    start, port, services, protocol
+):
+    proxy, service = await start(protocol=protocol), services[0]
+    request = asyncio.create_task(post(port, "/slow"))
+    await until_held(proxy, 1)
+    await proxy.send_to(service.address)
+    await eventually(lambda: service.executed)
+    await proxy.disconnect()
+    async with asyncio.timeout(15):
+        assert await request in (502, "closed")
+
+
 async def test_a_refused_request_is_retried_with_pauses(start, port):
     proxy, late = await start(), Service("late")
     await proxy.send_to(late.address)

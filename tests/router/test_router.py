@@ -16,10 +16,10 @@ from coord.router.nodes import Nodes
 from tests.support.cluster.failsafe import admin, group, until_ready
 from tests.support.router import (
     RouterProcess,
-    Service,
     calling,
     children_of,
     has_ended,
+    join,
     post,
     until_answers,
     until_more,
@@ -28,31 +28,6 @@ from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy")]
-
-
-async def join(stack, cluster, name, **options):
-    """A member whose service answers with 500 unless it is primary."""
-    service = await Service(name).listen()
-    service.serving = False
-    stack.push_async_callback(service.close)
-
-    async def promote(grant):
-        service.serving = True
-
-    async def demote(grant):
-        service.serving = False
-
-    member = coord.Member(
-        "payments",
-        name,
-        endpoints=cluster.endpoints,
-        address=f"localhost:{service.port}",
-        on_promote=promote,
-        on_demote=demote,
-        **options,
-    )
-    await stack.enter_async_context(member)
-    return service
 
 
 async def switch_to(cluster, name):
@@ -205,3 +180,28 @@ async def test_the_router_of_an_agent_outlives_reloads_and_ends_with_the_agent(t
         assert await agent.wait() == 0
         assert await post(port) == "refused"
         assert await registered(cluster) == []
+
+
+async def test_the_router_of_an_agent_continues_if_its_member_cannot_join(tmp_path):
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(SecureCluster(tmp_path, group(limit="off")))
+        port, config, log = cluster.spare_ports[0], tmp_path / "a.toml", tmp_path / "agent.log"
+        text = AGENT_TOML.format(endpoints=cluster.endpoints, port=port, name="r")
+        # A viewer may watch, but neither join nor register a router.
+        credentials = f'ca = "{cluster.ca}"\ntoken = "{cluster.tokens["viewer"]}"'
+        config.write_text(text.replace("nofailover = true", credentials))
+        command = (sys.executable, "-m", "coord.agent.main", "--config", str(config))
+        agent = await spawn(*command, log=log)
+        stack.callback(lambda: agent.returncode is None and agent.kill())
+        await eventually(lambda: "is no longer supervised" in log.read_text())
+        await eventually(lambda: "not registered" in log.read_text())
+        security = {"tls": coord.Tls(ca=cluster.ca), "token": cluster.tokens["member"]}
+        await join(stack, cluster, "a", **security)
+        assert await post(port) == "a"
+
+        agent.kill()
+
+        async def refuses():
+            return await post(port) == "refused"
+
+        await eventually(refuses)

@@ -9,6 +9,7 @@ import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+import coord
 from coord.daemon.local import spawn
 from coord.net.addresses import join_address
 from tools.polling import eventually
@@ -67,6 +68,31 @@ class Service:
                 writer.write((head + self.name).encode())
         writer.close()
         self._handlers.discard(asyncio.current_task())
+
+
+async def join(stack, cluster, name, **options):
+    """A member whose service answers with 500 unless it is primary."""
+    service = await Service(name).listen()
+    service.serving = False
+    stack.push_async_callback(service.close)
+
+    async def promote(grant):
+        service.serving = True
+
+    async def demote(grant):
+        service.serving = False
+
+    member = coord.Member(
+        "payments",
+        name,
+        endpoints=cluster.endpoints,
+        address=f"localhost:{service.port}",
+        on_promote=promote,
+        on_demote=demote,
+        **options,
+    )
+    await stack.enter_async_context(member)
+    return service
 
 
 class Caller:

@@ -128,7 +128,7 @@ def router(
       coordctl router orders --listen '*:6432' --protocol postgres --auth-file users.txt
     """
     if sys.platform != "linux":
-        raise click.UsageError("coordctl router needs Linux to end the proxy with the router.")
+        raise click.UsageError("a router needs Linux, so that its proxy ends with it.")
     if protocol != "postgres" and (auth_file or pgbouncer_config):
         raise click.UsageError("--auth-file and --pgbouncer-config need --protocol postgres.")
     from coord.router.nodes import Nodes
