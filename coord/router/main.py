@@ -23,6 +23,7 @@ log = logging.getLogger("coord.router")
 
 async def _run(state: Path) -> None:
     stop, new_nodes = asyncio.Event(), asyncio.Queue[Nodes]()
+    launch = Launch.read(state)
 
     def reload() -> None:
         """Other endpoints or credentials leave the proxy alone. For other settings of the router,
@@ -40,7 +41,6 @@ async def _run(state: Path) -> None:
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     loop.add_signal_handler(signal.SIGHUP, reload)
-    launch = Launch.read(state)
     await run_router(launch.settings, _connect(launch), stop, new_nodes)
 
 

@@ -63,6 +63,8 @@ class Router:
         self._drain_timeout_s = DRAIN_TIMEOUT_S
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
+        self.sending = asyncio.Event()
+        """Set while the proxy holds no requests."""
         self._logged: dict[str, str] = {}
         nodes.directory.on_change = self._save_now.set
 
@@ -92,6 +94,7 @@ class Router:
         sent_to, address = None, ""
         while True:
             self._steer_now.clear()
+            self.sending.clear()
             view, retry_s = self._view, None
             if sent_to not in (None, view.grant):
                 await proxy.disconnect()
@@ -107,6 +110,7 @@ class Router:
                         self._report_now.set()
                     sent_to = view.grant
                     await proxy.send_to(address)
+                    self.sending.set()
                     self._log("route", f"sending to {view.owner} at {address}, term {view.term}")
                 else:
                     retry_s = RETRY_S

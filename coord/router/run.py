@@ -25,6 +25,8 @@ log = logging.getLogger("coord.router")
 
 RESTART_PAUSE_S: Final = 1.0
 """The shortest time between two starts of the proxy."""
+STOP_HOLD_S: Final = 3.0
+"""How long a router that is asked to stop still waits for a primary to take the held requests."""
 
 
 async def run_router(
@@ -47,7 +49,13 @@ async def run_router(
         log.info("listening on %s", join_address(settings.host, settings.port))
         ServiceManager().notify(READY="1")
         following = _follow(router, new_nodes or asyncio.Queue())
-        await first_of(following, proxies.keep_running(router), stop.wait())
+        await first_of(following, proxies.keep_running(router), _until_stopped(router, stop))
+
+
+async def _until_stopped(router: Router, stop: asyncio.Event) -> None:
+    """A move may be under way, as when the primary's agent stops together with its router."""
+    await stop.wait()
+    await first_of(router.sending.wait(), timeout_s=STOP_HOLD_S)
 
 
 class _Proxies:

@@ -115,6 +115,20 @@ async def test_a_router_follows_a_move_while_any_one_node_hangs(tmp_path, monkey
         await eventually(lambda: any(view.owner == "a" for view in views))
 
 
+async def test_a_router_that_is_stopped_passes_on_its_held_requests(tmp_path):
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1))
+        router = RouterProcess(cluster, cluster.spare_ports[0])
+        router.prelude = "import coord.router.run as run; run.STOP_HOLD_S = 60"
+        await stack.enter_async_context(router)
+        await router.until_logged("has no primary")
+        held = asyncio.create_task(post(router.port))
+        await router.until_logged("registered as")
+        router.process.terminate()
+        await join(stack, cluster, "a")
+        assert (await held, await router.process.wait()) == ("a", 0)
+
+
 async def test_a_router_that_cannot_work_says_why(tmp_path):
     settings = '[[group]]\nname = "shards"\nslots = 4\n'
     async with LocalCluster(tmp_path, nodes=1, settings=settings) as cluster:

@@ -194,6 +194,8 @@ class RouterProcess:
     def __init__(self, cluster, port, *options, group="payments", variables=None):
         self.port = port
         self.process = None
+        self.prelude = ""
+        """Python code that the process runs first."""
         self._log = cluster.folder / f"router-{port}.log"
         self._endpoints, self._variables = cluster.endpoints, variables
         state = cluster.folder / f"router-{port}"
@@ -202,7 +204,8 @@ class RouterProcess:
     async def start(self):
         self._log.write_text("")
         self.process = await spawn(
-            *(sys.executable, "-c", "from coord.cli.main import main; main()", "router"),
+            *(sys.executable, "-c", f"{self.prelude}\nfrom coord.cli.main import main; main()"),
+            "router",
             *self._arguments,
             log=self._log,
             endpoints=self._endpoints,
