@@ -22,6 +22,7 @@ log = logging.getLogger("coord.router")
 RETRY_S: Final = 1.0
 REPORT_RETRY_S: Final = 0.1
 """For a report that a planned move waits for."""
+ORDER_TIMEOUT_S: Final = 15.0
 DRAIN_TIMEOUT_S: Final = 5.0
 """Applies until the nodes have named theirs."""
 DRAIN_SHARE: Final = 0.9
@@ -40,6 +41,12 @@ async def first_of(*work: Coroutine[Any, Any, object], timeout_s: float | None =
     for outcome in outcomes:
         if isinstance(outcome, Exception):
             raise outcome
+
+
+async def _order(order: Coroutine[Any, Any, None]) -> None:
+    """Raises TimeoutError, so that a proxy that is stuck is replaced."""
+    async with asyncio.timeout(ORDER_TIMEOUT_S):
+        await order
 
 
 class Router:
@@ -97,7 +104,7 @@ class Router:
             self.sending.clear()
             view, retry_s = self._view, None
             if sent_to not in (None, view.grant):
-                await proxy.disconnect()
+                await _order(proxy.disconnect())
                 sent_to, address = None, ""
             if self._should_send():
                 address = address or await self._resolve(view)
@@ -109,7 +116,7 @@ class Router:
                         self._drained = None
                         self._report_now.set()
                     sent_to = view.grant
-                    await proxy.send_to(address)
+                    await _order(proxy.send_to(address))
                     self.sending.set()
                     self._log("route", f"sending to {view.owner} at {address}, term {view.term}")
                 else:
@@ -120,7 +127,7 @@ class Router:
                 if not self._is_draining(view):
                     continue
             else:
-                await proxy.hold()
+                await _order(proxy.hold())
                 self._log("route", f"holding requests: {self._why_holding()}")
             await first_of(self._steer_now.wait(), timeout_s=retry_s)
 
@@ -156,7 +163,7 @@ class Router:
                 await proxy.drain()
         except TimeoutError:
             log.warning("closing the connections to %s that outlasted the drain", view.owner)
-            ending = asyncio.ensure_future(proxy.disconnect())
+            ending = asyncio.ensure_future(_order(proxy.disconnect()))
             try:
                 await asyncio.shield(ending)
             finally:

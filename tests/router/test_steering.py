@@ -155,6 +155,16 @@ async def test_a_move_without_the_handshake_does_not_wait_for_the_drain(routing,
         await proxy.until("drain", B)
 
 
+async def test_a_proxy_that_is_stuck_counts_as_failed(routing, monkeypatch):
+    monkeypatch.setattr(routers, "ORDER_TIMEOUT_S", 0.05)
+    with pytest.RaisesGroup(TimeoutError):
+        async with routing(view(1, 1)) as (nodes, proxy):
+            await proxy.until(A)
+            proxy.disconnect = asyncio.Event().wait
+            nodes.publish(view(2, 2, B))
+            await asyncio.sleep(10)
+
+
 async def test_the_owner_gets_callers_again_if_the_nodes_vanish_during_a_drain(routing):
     async with routing(view(1, 1)) as (nodes, proxy):
         await proxy.until(A)
