@@ -18,10 +18,8 @@ import grpc.aio
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LOOPBACK, NO_PROXY, LocalCluster, spawn
-from coord.errors import Unavailable
 from tools.harness.ownership import Claim, overlaps, read_claims
 from tools.harness.processes import COORDCTL, running
-from tools.polling import eventually
 
 LEASE_MS = 1000
 SETTINGS = f'[[group]]\nname = "payments"\nlease = "{LEASE_MS}ms"\n'
@@ -92,24 +90,16 @@ class PaymentService:
 
     async def start_router(self) -> None:
         """Start a router, and wait until it accepts connections. It needs HAProxy."""
-        address, log = f"{LOOPBACK}:{self.cluster.spare_ports[0]}", self.folder / "router.log"
+        port = self.cluster.spare_ports[0]
+        self._router_address = f"{LOOPBACK}:{port}"
         router = running(
-            *(*COORDCTL, "router", "payments", "--listen", address),
+            *(*COORDCTL, "router", "payments", "--listen", self._router_address),
             *("--state", str(self.folder / "router")),
-            log=log,
+            log=self.folder / "router.log",
+            port=port,
             endpoints=self.cluster.endpoints,
         )
-        process = await self._stack.enter_async_context(router)
-
-        async def accepts() -> bool:
-            if process.returncode is not None:
-                raise Unavailable(f"the router exited: {log.read_text()[-500:]}")
-            _, writer = await asyncio.open_connection(LOOPBACK, self.cluster.spare_ports[0])
-            writer.close()
-            return True
-
-        await eventually(accepts, timeout_s=TIMEOUT_S, ignoring=OSError)
-        self._router_address = address
+        await self._stack.enter_async_context(router)
 
     async def start_clients(self) -> None:
         """Start the clients, which pay until `stop_clients`.

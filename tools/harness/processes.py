@@ -1,26 +1,36 @@
 """Runs programs, and lists and kills trees of processes."""
 
-import asyncio
 import os
 import signal
+import socket
 import sys
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from coord.daemon.local import spawn
+from coord.daemon.local import LOOPBACK, spawn
+from coord.errors import Unavailable
+from tools.polling import eventually
 
 COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
 
 
 @asynccontextmanager
 async def running(
-    *command: str, log: Path, endpoints: Sequence[str] = ()
-) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run a program until the block ends, then send it SIGTERM and wait for it."""
+    *command: str, log: Path, port: int, endpoints: Sequence[str] = ()
+) -> AsyncIterator[None]:
+    """Run a server during the block, which begins when its port on loopback accepts connections."""
     process = await spawn(*command, log=log, endpoints=endpoints)
+
+    def accepts() -> bool:
+        if process.returncode is not None:
+            raise Unavailable(f"{' '.join(command)} exited: {log.read_text()[-500:]}")
+        socket.create_connection((LOOPBACK, port)).close()
+        return True
+
     try:
-        yield process
+        await eventually(accepts, ignoring=(OSError,))
+        yield
     finally:
         if process.returncode is None:
             process.terminate()

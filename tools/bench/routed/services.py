@@ -6,7 +6,8 @@ import select
 import signal
 import sys
 from abc import ABC, abstractmethod
-from contextlib import AsyncExitStack
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -78,30 +79,27 @@ class Service(ABC):
             signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
             select.select([process], [], [])
 
-    async def wait_for_proxy(self, process: asyncio.subprocess.Process) -> None:
-        def call() -> bool:
-            if process.returncode is not None:
-                raise Unavailable(f"the proxy exited: {self.proxy_log.read_text()[-500:]}")
-            connection = self.connect()
-            try:
-                connection.call(-1)
-            finally:
-                connection.close()
+    async def start_proxy(
+        self, stack: AsyncExitStack, *command: str, endpoints: Sequence[str] = ()
+    ) -> None:
+        """Return when a request through the proxy has succeeded."""
+
+        async def call() -> bool:
+            with closing(await asyncio.to_thread(self.connect)) as connection:
+                await asyncio.to_thread(connection.call, -1)
             return True
 
-        await eventually(lambda: asyncio.to_thread(call), interval_s=0.2, ignoring=FAILURES)
-
-    @property
-    def proxy_log(self) -> Path:
-        return self.folder / "proxy.log"
+        log = self.folder / "proxy.log"
+        proxy = running(*command, log=log, port=self.port, endpoints=endpoints)
+        await stack.enter_async_context(proxy)
+        await eventually(call, interval_s=0.2, ignoring=FAILURES)
 
     async def start_router(
         self, stack: AsyncExitStack, cluster: LocalCluster, *options: str
     ) -> None:
         options += ("--listen", f"{LOOPBACK}:{self.port}", "--state", str(self.folder / "router"))
         command = (*COORDCTL, "router", GROUP, *options)
-        router = running(*command, log=self.proxy_log, endpoints=cluster.endpoints)
-        await self.wait_for_proxy(await stack.enter_async_context(router))
+        await self.start_proxy(stack, *command, endpoints=cluster.endpoints)
 
 
 class HttpService(Service):
@@ -131,7 +129,7 @@ class HttpService(Service):
                 complete = sorted(map(str, roles.values())) == ["primary", "standby", "standby"]
                 return min(roles, key=lambda name: str(roles[name])) if complete else ""
 
-            return await eventually(check, interval_s=0.2, ignoring=coord.errors.NotFound)
+            return await eventually(check, interval_s=0.2, ignoring=(coord.errors.NotFound,))
 
     async def switchover(self) -> None:
         async with grpc.aio.insecure_channel(self._cluster.endpoints[0]) as channel:
@@ -228,5 +226,4 @@ class PatroniService(Database):
         await self.start_servers(stack)
         config = self.folder / "haproxy.cfg"
         config.write_text(group.haproxy_config())
-        proxy = running(HAPROXY, "-db", "-f", str(config), log=self.proxy_log)
-        await self.wait_for_proxy(await stack.enter_async_context(proxy))
+        await self.start_proxy(stack, HAPROXY, "-db", "-f", str(config))

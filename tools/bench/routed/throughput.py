@@ -23,7 +23,6 @@ from tools.bench.programs import UNPACKED, unpack
 from tools.bench.routed.services import PLACES, HttpService, PostgresService
 from tools.harness.processes import running
 from tools.harness.servers import GROUP, bin_dir
-from tools.polling import eventually
 
 CONNECTIONS = "16"
 PLAIN_HAPROXY = """\
@@ -63,8 +62,8 @@ async def compare(service: HttpService | PostgresService, *, quick: bool) -> dic
             )
             command = configure(service, primary, settings, plain=name == "plain")
             in_folder = ("/usr/bin/env", "-C", str(folder), *command)
-            await stack.enter_async_context(running(*in_folder, log=service.folder / f"{name}.log"))
-            await wait_for_port(ports[name])
+            log = service.folder / f"{name}.log"
+            await stack.enter_async_context(running(*in_folder, log=log, port=ports[name]))
         rates: dict[str, list[float]] = {name: [] for name in ports}
         for _ in range(2 if quick else 7):
             for name, port in ports.items():
@@ -105,16 +104,11 @@ def configure(
     return "setpriv", *account, find_program("pgbouncer"), pgbouncer_config.MAIN_FILE
 
 
-async def wait_for_port(port: int) -> None:
-    _, writer = await eventually(lambda: asyncio.open_connection(LOOPBACK, port), ignoring=OSError)
-    writer.close()
-
-
 async def measure_rate(service: HttpService | PostgresService, port: int, seconds: int) -> float:
     """Send the cheapest requests, in which the proxy has the largest share of the work."""
     if isinstance(service, HttpService):
-        options = ("-t1", "-c", CONNECTIONS, "-d", f"{seconds}s", f"http://{LOOPBACK}:{port}/")
-        output = await run(*find_wrk(), *options)
+        load = ("-t1", "-c", CONNECTIONS, "-d", f"{seconds}s", f"http://{LOOPBACK}:{port}/")
+        output = await run(*find_wrk(), *load)
         if "Non-2xx" in output or "Socket errors" in output:
             raise Unavailable(f"requests failed: {output}")
         return float(re.findall(r"Requests/sec: +([\d.]+)", output)[0])
