@@ -438,6 +438,8 @@ class EndRouterWait:
     asked_index: LogIndex
     waited_ms: int = 0
     """Not 0: the routers were too slow, which the request's reason then says."""
+    abandon: bool = False
+    """The successor reports itself failed: the request is withdrawn instead."""
 
 
 Command: TypeAlias = (

@@ -93,7 +93,9 @@ async def test_a_router_is_listed_until_it_leaves(serving):
         lines = [line.split() for line in format_status(status)]
         assert ["g/r1", "http", "10.0.0.1:80"] in lines
         await report(env, leave=True)
-        assert env.node.routers == []
+        applied = env.node.state.applied
+        await report(env, leave=True)
+        assert (env.node.routers, env.node.state.applied) == ([], applied)
 
 
 async def test_renewals_write_nothing_and_silence_ends_a_registration(serving):
@@ -274,6 +276,15 @@ async def test_a_switchover_is_abandoned_if_its_successor_goes():
     node.switch()
     node.pass_with_routers(100)
     assert node.asked == []
+
+
+def test_a_switchover_is_abandoned_if_its_successor_fails():
+    node = Node("r1")
+    node.switch()
+    node.member_reports[node.state.session_of("g", "b").handle] = Report(health=FAILED)
+    node.planner.touch("g")
+    node.pass_ms(1)
+    assert (slot_state(node.slot), node.asked) == (SlotState.SERVING, [])
 
 
 def test_a_drain_is_abandoned_if_no_successor_remains():

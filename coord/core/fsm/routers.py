@@ -61,7 +61,9 @@ def why_refused(group: Group, command: ReportRouter) -> Outcome | None:
 
 def is_renewal(group: Group, command: ReportRouter) -> bool:
     """Whether the report would leave the state as it is, so that it needs no log entry."""
-    if command.leave or command.router not in group.routers:
+    if command.leave:
+        return all(one.id != command.router.id for one in group.routers)
+    if command.router not in group.routers:
         return False
     request = group.slots[ROUTED_SLOT].release
     awaited = request is not None and command.router.id in request.routers
@@ -79,6 +81,9 @@ def end_wait(txn: Transaction, command: EndRouterWait) -> Outcome:
     txn.group_changed(group.name)  # Even without effect: the planner waits for its decision.
     request = group.slots[ROUTED_SLOT].release
     if request is None or request.asked_index != command.asked_index or not request.routers:
+        return Outcome()
+    if command.abandon:
+        txn.put_slot(group.name, ROUTED_SLOT, replace(group.slots[ROUTED_SLOT], release=None))
         return Outcome()
     reason = request.reason
     if command.waited_ms:

@@ -58,17 +58,23 @@ def plan_wait(view: View, group: Group, since_ms: MonoMs) -> Plan:
     assert slot.release is not None
     # The cluster's time covers the part of the wait under an earlier leader.
     left_ms = DRAIN_TIMEOUT_MS - max(now_ms - since_ms, view.age_ms(slot.release.asked_at_ms))
-    waited_ms = 0
+    waited_ms, abandon = 0, False
+    target = view.state.session_of(group.name, slot.release.to)
+    target_failed = (
+        target is not None and view.reports.get(target.handle, NO_REPORT).health == FAILED
+    )
     if not owner_serves(slot) or view.reports.get(slot.owner, NO_REPORT).health == FAILED:
         why = "the owner does not serve"
     elif has_lost_successor(view.state, group):
         why = "the successor is gone"
+    elif target_failed and not slot.release.forced:
+        why, abandon = "the successor has failed", True
     elif left_ms <= 0:
         why, waited_ms = f"{DRAIN_TIMEOUT_MS} ms have passed", DRAIN_TIMEOUT_MS
     else:
         return [], MonoMs(now_ms + left_ms)
     command = EndRouterWait(
-        group=group.name, asked_index=slot.release.asked_index, waited_ms=waited_ms
+        group=group.name, asked_index=slot.release.asked_index, waited_ms=waited_ms, abandon=abandon
     )
     names = ", ".join(slot.release.routers)
     return [(command, f"{group.name}: no longer waiting for the routers {names}: {why}")], None

@@ -539,11 +539,13 @@ class ReportRouter(_message.Message):
     def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., router: _Optional[_Union[_record_pb2.Router, _Mapping]] = ..., drained_term: _Optional[int] = ..., leave: bool = ...) -> None: ...
 
 class EndRouterWait(_message.Message):
-    __slots__ = ("group", "asked_index", "waited_ms")
+    __slots__ = ("group", "asked_index", "waited_ms", "abandon")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     ASKED_INDEX_FIELD_NUMBER: _ClassVar[int]
     WAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    ABANDON_FIELD_NUMBER: _ClassVar[int]
     group: str
     asked_index: int
     waited_ms: int
-    def __init__(self, group: _Optional[str] = ..., asked_index: _Optional[int] = ..., waited_ms: _Optional[int] = ...) -> None: ...
+    abandon: bool
+    def __init__(self, group: _Optional[str] = ..., asked_index: _Optional[int] = ..., waited_ms: _Optional[int] = ..., abandon: bool = ...) -> None: ...
