@@ -43,7 +43,7 @@ def wait_for(
 
 
 async def eventually(
-    condition: Callable[[], Awaitable[T | None] | T | None],
+    condition: Callable[[], Awaitable[T | None]] | Callable[[], T | None],
     *,
     timeout_s: float = TIMEOUT_S,
     interval_s: float = INTERVAL_S,

@@ -84,9 +84,9 @@ class Service(ABC):
     ) -> None:
         """Return when a request through the proxy has succeeded."""
 
-        async def call() -> bool:
-            with closing(await asyncio.to_thread(self.connect)) as connection:
-                await asyncio.to_thread(connection.call, -1)
+        def call() -> bool:
+            with closing(self.connect()) as connection:
+                connection.call(-1)
             return True
 
         log = self.folder / "proxy.log"
