@@ -7,6 +7,7 @@ import pytest
 from coord.core import commands as c
 from coord.core.events import ServingChanged, SlotsChanged, TakenOver
 from coord.core.fsm.restore import restore_state
+from coord.core.fsm.serving import PASSED_OVER_MAX_MS, PASSED_OVER_MIN_MS
 from coord.core.planning.explain import explain
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
@@ -203,6 +204,40 @@ def test_a_database_moves_to_an_heir_while_starting_but_not_while_it_waits_for_a
         cluster.wait(TIMEOUT_MS + 100)
         cluster.obey()
     assert (starting.primary(), failing.primary()) == ("b", "a")
+
+
+@pytest.mark.parametrize(("lost", "successor"), [("", "c"), ("c", "d"), ("cd", "a")])
+def test_a_failing_owner_is_not_replaced_by_a_member_that_lacks_its_data(lost, successor):
+    cluster = Cluster("abcd", serve_timeout_ms=TIMEOUT_MS)
+    cluster.serve()
+    for name in cluster.names:
+        cluster.report(name, progress=5 if name == "b" else 9)
+    cluster.say("a", "restarting")
+    cluster.wait(TIMEOUT_MS + 100)
+    for name in lost:
+        cluster.report(name, health=FAILED)
+    cluster.release("a")
+    assert cluster.primary() == successor
+
+
+def test_a_long_outage_of_all_members_does_not_pass_them_over_for_long():
+    cluster = Cluster()
+    for pause_ms in [1000] * 30 + [PASSED_OVER_MAX_MS] * 30:
+        cluster.release(cluster.primary())
+        assert cluster.state.members[cluster.group]["a"].passed_over_ms <= (
+            PASSED_OVER_MIN_MS if pause_ms == 1000 else 2 * PASSED_OVER_MAX_MS
+        )
+        cluster.clock_ms += pause_ms
+
+
+def test_a_drain_in_manual_mode_goes_to_another_member_if_its_target_fails():
+    cluster = Cluster("abc", failover=FailoverMode.MANUAL)
+    cluster.apply(c.SetDrain(request_id="d", group=cluster.group, member="a", reason="repair"))
+    asked = c.AskedRelease(group=cluster.group, slot=0, term=1, to="b")
+    cluster.apply(c.AskRelease(asked=(asked,), cause=Cause.DRAINED))
+    cluster.report("b", health=FAILED)
+    cluster.release("a")
+    assert cluster.primary() == "c"
 
 
 def test_the_default_limit_is_far_above_the_slowest_start():

@@ -7,11 +7,10 @@ from dataclasses import replace
 from coord.core.commands import Serving, Taken
 from coord.core.events import Event, ServingChanged, TakenOver
 from coord.core.ids import GroupName, LogIndex, WallMs
-from coord.core.spec import LONGEST_MS
 from coord.core.state import Cause, Slot, State, Transition
 
-PASSED_OVER_MIN_MS = 10_000
-"""The shortest `Member.passed_over_ms`."""
+PASSED_OVER_MIN_MS, PASSED_OVER_MAX_MS = 10_000, 600_000
+"""The range in which `Member.passed_over_ms` doubles."""
 
 
 def record_reports(state: State, reports: Sequence[Serving]) -> list[Event]:
@@ -111,19 +110,22 @@ def record_unserved(
 def pass_over(state: State, name: GroupName, slot: Slot, cause: Cause, at_ms: WallMs) -> None:
     """Others are preferred to the owner of this starting slot, if it gave up or took too long.
 
-    The period doubles with each failed start, and is twice as long as that start lasted. So
-    members that all start slowly get ever more time, and do not trade the slot for ever.
+    The period is at least twice as long as the start lasted. So members that all start slowly get
+    ever more time, and do not trade the slot for ever. It doubles if the last one did not help.
     """
     if not {cause, slot.release and slot.release.cause} & {Cause.RELEASED, Cause.UNHEALTHY}:
         return
     member = state.members[name].get(slot.last_member)
     if member is None or slot.granted_at_ms < member.passed_over_at_ms:
         return  # Another slot of the same start has been counted.
-    period_ms = 2 * max(member.passed_over_ms, at_ms - slot.granted_at_ms)
+    period_ms = member.passed_over_ms
+    if at_ms >= member.passed_over_at_ms + period_ms:
+        period_ms *= 2
+    period_ms = min(max(period_ms, PASSED_OVER_MIN_MS), PASSED_OVER_MAX_MS)
     state.mutable_members(name)[member.id] = replace(
         member,
         passed_over_at_ms=at_ms,
-        passed_over_ms=min(max(period_ms, PASSED_OVER_MIN_MS), LONGEST_MS),
+        passed_over_ms=max(period_ms, 2 * (at_ms - slot.granted_at_ms)),
     )
 
 

@@ -11,9 +11,11 @@ from coord.core import failsafe
 from coord.core.commands import Grant
 from coord.core.fsm.transfers import at_capacity, count_slots
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
+from coord.core.planning.not_serving import may_replace
 from coord.core.planning.placement import Recipient, spread
 from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
 from coord.core.planning.view import View
+from coord.core.serving import owner_serves
 from coord.core.state import (
     UNKNOWN_HEIRS,
     Cause,
@@ -138,6 +140,8 @@ class _Assignment:
                 blocked[key] = why_blocked(self._view, self._group, slot, cause)
             if self._grant_to_target(index, slot, blocked[key]) or self._resume(index, slot):
                 continue
+            if not blocked[key] and self._replace_not_serving(index, slot):
+                continue
             if not blocked[key]:
                 rest.append(index)
                 continue
@@ -173,10 +177,7 @@ class _Assignment:
         if request.cause not in OPERATOR_CAUSES:
             # After a failure, rank the candidates again instead of using the request's target.
             released = slot.owner != NO_SESSION and slot.owner not in self._ended
-            if blocked or not released:
-                return False
-            # For an owner that never served, the target was chosen by stricter rules.
-            if request.cause == Cause.UNHEALTHY and not slot.starting:
+            if blocked or not released or request.cause == Cause.UNHEALTHY:
                 return False
         elif _paused_since_vacant(self._group, slot):
             return False
@@ -185,6 +186,25 @@ class _Assignment:
         if request.forced and session.opened_index < request.asked_index and not session.refused:
             return self._grant(index, session, forced=True)
         return request.to in self._eligible and self._grant(index, session)
+
+    def _replace_not_serving(self, index: SlotIndex, slot: Slot) -> bool:
+        """An owner that only ran out of time keeps the slot, unless a member with all its data can
+        take it. The request's target comes first."""
+        owner, request = self._eligible.get(slot.last_member), slot.release
+        if (
+            owner is None
+            or request is None
+            or request.cause != Cause.UNHEALTHY
+            or owner_serves(slot)
+        ):
+            return False
+        others = [
+            c
+            for c in self._ranking.eligible
+            if c is not owner and may_replace(self._view, self._group, owner.session, c)
+        ]
+        others.sort(key=lambda c: c.session.member != request.to)
+        return any(self._grant(index, c.session) for c in (*others, owner))
 
     def _resume(self, index: SlotIndex, slot: Slot) -> bool:
         """Grants the slot to its owner's queued session, or reserves it for that session."""
@@ -285,9 +305,10 @@ def must_hold(group: Group, cause: Cause) -> bool:
 def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
     """Why coord must not choose another member for this slot now. Empty if it may."""
     request = slot.request
-    # An operator's request that names a member does not authorize any other member.
+    # An operator's request that names a member does not authorize any other member. In a drain, it
+    # is coord that names one.
     requested = (
-        (request.cause in OPERATOR_CAUSES and not request.to)
+        (request.cause == Cause.DRAINED or (request.cause in OPERATOR_CAUSES and not request.to))
         if request
         else cause in OPERATOR_CAUSES
     )

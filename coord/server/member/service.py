@@ -320,9 +320,9 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             try:
                 submit(session, sequence, decode_report(beat), decode_taken(beat))
             except TooMuch:
-                # The node's heartbeat buffer is full. Drop these without an error: the next ones
-                # renew the lease from the time they are sent.
-                return
+                # The node's heartbeat buffer is full. Drop this one without an error: the next one
+                # renews the lease from the time it is sent.
+                continue
             # A hedged heartbeat can arrive after the next one, and only the higher is committed.
             unacked[session] = max(sequence, unacked.get(session, 0))
         if beats:

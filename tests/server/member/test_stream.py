@@ -269,6 +269,13 @@ async def test_a_large_message_is_queued_and_counts_while_it_is_handled(
     assert "opened" in stream.kinds
 
 
+async def test_a_heartbeat_that_does_not_fit_does_not_take_the_others_with_it(server, stream):
+    server.heartbeat = Mock(side_effect=[TooMuch("full"), None])
+    await stream.beat(UNKNOWN, UNKNOWN)
+    await stream.close()
+    assert server.heartbeat.call_count == 2
+
+
 async def test_a_message_may_have_as_many_heartbeats_as_a_stream_sessions(
     server, stream, monkeypatch
 ):
