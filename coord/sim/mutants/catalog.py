@@ -82,7 +82,7 @@ MUTANTS = (
     ),
     Mutant(
         name="stale-roles-accepted",
-        safeguard="a roles message with an older index is ignored",
+        safeguard="outdated roles are ignored, and a grant that cannot be accepted is released",
         change=member.stale_roles_accepted,
         faults=(*HANDOVERS, "freeze_node", "isolate_node", "isolate_member"),
     ),

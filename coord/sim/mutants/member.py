@@ -88,6 +88,10 @@ def released_before_stopped(patches: Patches) -> None:
 
 
 def stale_roles_accepted(patches: Patches) -> None:
+    """The member also hides the term that this makes it give up, or the nodes would move on."""
+    patches.replace(LeaseTracker, "_refuse", lambda *_: [])
+    patches.replace(LeaseTracker, "why_waiting", lambda _: "")
+
     def roles(original: Callable[..., Any], self: LeaseTracker, *args: Any) -> Any:
         self._index = -1
         return original(self, *args)
