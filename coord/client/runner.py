@@ -403,6 +403,7 @@ class SessionRunner:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
                 if roles.session_id == tracker.session:
                     self.handover.drain_timeout_ms = _ms(roles.drain_timeout)
+                    self.serving.start_is_limited = roles.HasField("serve_timeout")
                 owned = {entry.slot: entry.term for entry in roles.owned}
                 view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
                 actions = tracker.roles(

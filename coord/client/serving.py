@@ -10,7 +10,7 @@ from coord.interfaces import Clock
 
 PRESUMED_MS = 10_000
 """An `on_promote` may do the work itself, and never return. One that runs this long is presumed to
-do so, unless `run_while_primary` is waiting for it."""
+do so, unless `run_while_primary` is waiting for it or the group sets `serve_timeout`."""
 
 
 class ServingReporter:
@@ -27,6 +27,7 @@ class ServingReporter:
         self._timers: dict[int, asyncio.TimerHandle] = {}
         """By slot, while its `on_promote` runs."""
         self._work: Counter[int] = Counter()
+        self.start_is_limited = False
 
     @contextmanager
     def work_follows(self, slot: int) -> Iterator[None]:
@@ -70,7 +71,7 @@ class ServingReporter:
         return tracker.why_waiting()
 
     def _presume(self, slot: int, term: int) -> None:
-        if self._work[slot]:
+        if self._work[slot] or self.start_is_limited:
             self.promoted(slot, term)
         else:
             self.started(slot, term)

@@ -124,3 +124,18 @@ async def test_a_drill_fails_if_the_successor_does_not_serve(tmp_path):
             assert float(drill["delay"].removesuffix("s")) >= 2
             assert "b lost its slot before it served" in str((await group_of(node))["warnings"])
             assert " never " in (await invoke_coordctl(cluster, "history g")).stdout
+
+
+async def test_with_serve_timeout_a_hung_on_promote_loses_the_slot(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    settings = '[[group]]\nname = "g"\nlease = "30s"\nserve_timeout = "1s"\n'
+    async with (
+        LocalCluster(tmp_path, nodes=1, settings=settings) as cluster,
+        coord.Member(
+            "g", "a", endpoints=cluster.endpoints, on_promote=lambda _: asyncio.Event().wait()
+        ) as hung,
+    ):
+        await hung.until_primary()
+        async with coord.Member("g", "b", endpoints=cluster.endpoints) as standby:
+            await eventually(standby.is_primary)
+            assert not hung.is_primary()

@@ -197,7 +197,7 @@ class Waiting(_message.Message):
     def __init__(self) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
@@ -207,6 +207,7 @@ class Roles(_message.Message):
     RELEASE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    SERVE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
@@ -216,7 +217,8 @@ class Roles(_message.Message):
     release_timeout: _duration_pb2.Duration
     paused: bool
     drain_timeout: _duration_pb2.Duration
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    serve_timeout: _duration_pb2.Duration
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")

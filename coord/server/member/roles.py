@@ -47,6 +47,8 @@ class RoleEncoder:
             message.slots.extend(slots.public_slots)
             message.release_timeout.CopyFrom(duration_to_proto(slots.group.spec.release_timeout_ms))
             message.paused = slots.group.pause is not None
+            if limit_ms := slots.group.spec.serve_timeout_ms:
+                message.serve_timeout.CopyFrom(duration_to_proto(limit_ms))
             if slots.group.routers:
                 message.drain_timeout.CopyFrom(duration_to_proto(DRAIN_TIMEOUT_MS))
             if slots.group.failsafe is not None:
