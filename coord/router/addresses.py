@@ -13,6 +13,8 @@ PROBE_TIMEOUT_S: Final = 0.5
 
 async def resolve_member(address: str) -> str:
     """The result is built from parsed numbers only. Raises ValueError or OSError."""
+    if not address:
+        raise ValueError("the member states no address; set `address` in its Member or agent.toml")
     host, port = validate_address(address)
     async with asyncio.timeout(RESOLVE_TIMEOUT_S):
         found = [host] if parse_ip(host) else await resolve(host)

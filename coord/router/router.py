@@ -66,7 +66,9 @@ class Router:
         self._cut_off = False
         """The nodes did not answer when they were last asked, and have sent nothing since."""
         self._drained: View | None = None
-        self._registered: bool | None = None
+        self._registered = False
+        self._report_error: type[CoordError] | None = None
+        """Of the last report. The message would differ between attempts with the same cause."""
         self._drain_timeout_s = DRAIN_TIMEOUT_S
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
@@ -249,14 +251,14 @@ class Router:
                 self._identity, drained_term=drained.term if drained else 0
             )
         except CoordError as error:
-            if self._registered is not False:
+            if type(error) is not self._report_error:
                 log.warning("not registered, so a switchover may fail requests: %s", error.message)
-            self._registered = False
+            self._registered, self._report_error = False, type(error)
             await asyncio.sleep(REPORT_RETRY_S if drained else RETRY_S)
             return
         if not self._registered:
             log.info("registered as %s", self._identity.id)
-        self._registered = True
+        self._registered, self._report_error = True, None
         self._drain_timeout_s = response.drain_timeout.ToMilliseconds() / 1000 or DRAIN_TIMEOUT_S
         await asyncio.sleep(response.lease.ToMilliseconds() / 3000 or RETRY_S)
 

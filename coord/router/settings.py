@@ -41,6 +41,11 @@ class RouterSettings:
 
 def parse_listen_address(text: str) -> tuple[str, int]:
     """Raises ValueError with a message for the user."""
+    if re.fullmatch(r":?[0-9]{1,5}", text):
+        number = text.removeprefix(":")
+        raise ValueError(
+            f'{text!r} has no host; write "127.0.0.1:{number}", or "*:{number}" for all interfaces'
+        )
     host, port = parse_listen(text)
     if port is None:
         raise ValueError(f'{text[:60]!r} has no port; write for example "127.0.0.1:8000"')

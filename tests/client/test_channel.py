@@ -76,6 +76,7 @@ async def test_a_plain_text_call_to_a_tls_node_suggests_tls(tmp_path: Path) -> N
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await channel.unary_unary("/test.Service/Open")(b"")
         assert "pass tls=" in str(error_of(refused.value))
+        assert "--ca" in str(error_of(refused.value))  # A router logs the same text.
     finally:
         await server.stop(0)
 

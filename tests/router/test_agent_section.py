@@ -33,6 +33,8 @@ def test_routers_default_to_the_group_of_the_member(tmp_path):
     [
         (MEMBER + "[router]\n", "listen: is missing"),
         (MEMBER + '[router]\nlisten = "localhost"\n', "has no port"),
+        (MEMBER + '[router]\nlisten = "8000"\n', 'has no host; .*"127.0.0.1:8000"'),
+        (MEMBER + '[router]\nlisten = ":8000"\n', 'has no host; .*"127.0.0.1:8000"'),
         (MEMBER + '[router]\nlisten = "*:9000"\n', "also in the address of payments/a"),
         (MEMBER + '[[router]]\nlisten = "*:80"\n' * 2, "also that of another router"),
         (MEMBER + '[router]\nlisten = "*:80"\nauth_file = "x"\n', "applies only with"),

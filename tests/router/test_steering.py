@@ -8,7 +8,7 @@ import pytest
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.client.transport.directory import NodeDirectory
-from coord.errors import CoordError, Unavailable
+from coord.errors import CoordError, Rejected, Unavailable
 from coord.router import router as routers
 from coord.router.addresses import resolve_member
 from coord.router.router import Router, first_of
@@ -232,6 +232,29 @@ async def test_an_unusable_address_does_not_reach_the_proxy(routing, caplog, add
         nodes.publish(view(2, 2, B))
         await proxy.until(B)
         assert set(proxy.orders) <= {"hold", B}
+
+
+async def test_an_owner_without_an_address_is_reported_with_the_remedy(routing, caplog):
+    async with routing(View.of("main", 1, types_pb2.Slot(term=1, owner="a"))):
+        await eventually(lambda: "cannot use" in caplog.text)
+        assert "states no address; set `address`" in caplog.text
+
+
+async def test_a_new_cause_of_not_being_registered_is_logged_once(routing, caplog):
+    errors = [Unavailable("no answer 1"), Unavailable("no answer 2")]
+    errors += [Rejected("wrong role"), Rejected("wrong role")]
+
+    async def report(router, *, drained_term=0):
+        if not errors:
+            await asyncio.Future()
+        raise errors.pop(0)
+
+    async with routing(view(1, 7)) as (nodes, _):
+        nodes.report = report
+        nodes.publish(view(2, 7, moving_to="*"))
+        await eventually(lambda: not errors)
+    causes = [text.rpartition(": ")[2] for text in caplog.messages if "not registered" in text]
+    assert causes == ["no answer 1", "wrong role"]
 
 
 async def test_a_host_name_leads_to_the_address_that_accepts_connections(monkeypatch):

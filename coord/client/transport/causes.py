@@ -55,7 +55,8 @@ SDK_WORDING = {
     ),
     ConnectFailure.CLOSED: (
         "the node closed the connection: if the nodes use TLS, pass tls=coord.Tls(ca=..., "
-        "cert=..., key=...), with a certificate that is signed by their CA and has not expired"
+        "cert=..., key=...) or --ca, --cert and --key, or set these in agent.toml, with a "
+        "certificate that is signed by their CA and has not expired"
     ),
 }
 """Only the failures that point to a wrong setting. The SDK logs these, but not a stopped node."""
