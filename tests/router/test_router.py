@@ -78,6 +78,7 @@ async def test_two_routers_fail_no_request_in_switchovers_and_outages(tmp_path):
         assert await post(one.port) == "a"
         [proxy] = children_of(one.process.pid)
         one.process.kill()
+        await one.process.wait()  # It holds the listening socket too.
         await eventually(lambda: has_ended(proxy))
         assert await post(one.port) == "refused"
 
