@@ -67,6 +67,7 @@ class Router:
         """The nodes did not answer when they were last asked, and have sent nothing since."""
         self._drained: View | None = None
         self._registered = False
+        """A report has succeeded, so the nodes may list this router even if later ones failed."""
         self._report_error: type[CoordError] | None = None
         """Of the last report. The message would differ between attempts with the same cause."""
         self._drain_timeout_s = DRAIN_TIMEOUT_S
@@ -253,10 +254,10 @@ class Router:
         except CoordError as error:
             if type(error) is not self._report_error:
                 log.warning("not registered, so a switchover may fail requests: %s", error.message)
-            self._registered, self._report_error = False, type(error)
+            self._report_error = type(error)
             await asyncio.sleep(REPORT_RETRY_S if drained else RETRY_S)
             return
-        if not self._registered:
+        if self._report_error or not self._registered:
             log.info("registered as %s", self._identity.id)
         self._registered, self._report_error = True, None
         self._drain_timeout_s = response.drain_timeout.ToMilliseconds() / 1000 or DRAIN_TIMEOUT_S

@@ -257,6 +257,23 @@ async def test_a_new_cause_of_not_being_registered_is_logged_once(routing, caplo
     assert causes == ["no answer 1", "wrong role"]
 
 
+async def test_a_router_leaves_although_its_last_report_failed(tmp_path, monkeypatch):
+    monkeypatch.setattr(routers, "RETRY_S", 0.02)
+    nodes, leaves = ScriptedNodes(), []
+
+    async def report(router, *, drained_term=0, leave=False):
+        leaves.append(leave)
+        if len(leaves) > 1:
+            raise Unavailable("no answer")
+        return discovery_pb2.ReportRouterResponse()
+
+    nodes.report, nodes.close = report, lambda: asyncio.sleep(0)
+    router = Router(RouterSettings(group="g", host="*", port=80, id="r", state=tmp_path), nodes)
+    await first_of(router.follow(), eventually(lambda: len(leaves) > 1))
+    await router.close()
+    assert leaves[-1]
+
+
 async def test_a_host_name_leads_to_the_address_that_accepts_connections(monkeypatch):
     async def resolve(host):
         return ["127.0.0.2", "127.0.0.1"]
