@@ -19,6 +19,7 @@ from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import DISCARD, REINIT
 from coord.agent.settings import Identity
 from coord.agent.startup import MissingFile, check_tls_files
+from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
@@ -94,6 +95,8 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         check_tls_files(agent_config.tls)
         device = select_watchdog(agent_config)
         load_modules(agent_config)
+        if any(member.virtual_ips for member in agent_config.members):
+            asyncio.run(_refuse_unusable_virtual_ips(agent_config))
     except CoordError as error:
         stderr.capture()
         code = _print_error(error)
@@ -103,6 +106,37 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
     )
     stderr.capture()
     return asyncio.run(_serve(agent_config, activation))
+
+
+async def _refuse_unusable_virtual_ips(agent_config: AgentConfig) -> None:
+    """Raises ConfigError if this is a reload, and a member would become unhealthy by it.
+
+    At a start or after a crash, no other agent could go on, and an interface may yet appear.
+    """
+    faults = {
+        member.name: [*await find_faults(member.virtual_ips), missing_capabilities()]
+        for member in agent_config.members
+        if member.virtual_ips
+    }
+    if not any(map(any, faults.values())):
+        return
+    try:
+        running = await ask(str(agent_config.socket), "status")
+    except CoordError:
+        return
+    troubles = {
+        f"{entry['group']}/{entry['member']}": entry.get("trouble") or ""
+        for entry in running.get("members", [])
+    }
+    problems = []
+    for name, found in faults.items():
+        # A member that already suffers from one of them loses nothing, and may need an upgrade.
+        if not any(fault and fault in troubles.get(name, "") for fault in found):
+            problems += [f"  {name}: {fault}" for fault in found if fault]
+    if problems:
+        raise ConfigError(
+            "\n".join(["the reload is refused, because [virtual_ip] cannot be used:", *problems])
+        )
 
 
 async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:

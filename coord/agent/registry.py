@@ -15,7 +15,7 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.virtual_ip.interface import Interface, missing_capabilities, why_unusable
+from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.errors import CoordError
 from coord.system import SystemClock
 
@@ -61,13 +61,7 @@ async def run_preflight(member: MemberConfig) -> list[Finding]:
 
 
 async def _examine_virtual_ips(member: MemberConfig) -> list[Finding]:
-    findings = []
-    for virtual in member.virtual_ips:
-        try:
-            fault = why_unusable(virtual, await Interface.read(virtual))
-        except CoordError as error:
-            fault = error.message
-        findings += [Finding(fault)] if fault else []
+    findings = [Finding(fault) for fault in await find_faults(member.virtual_ips)]
     if member.virtual_ips and (missing := missing_capabilities()):
         findings.append(Finding(f"if it runs like this command, {missing}", fatal=False))
     return findings

@@ -14,7 +14,7 @@ import pytest
 import coord
 from coord.client.witness import ask
 from coord.errors import Unavailable
-from tests.support.agent.lan import Lan
+from tests.support.agent.lan import ENVIRONMENT, Lan
 from tests.support.processes import children
 from tests.support.releases.recordings import RELEASES
 from tools.polling import wait_for
@@ -67,6 +67,17 @@ class Agent:
         after = self.until(serving=True)
         assert (after["pid"], after["term"]) == (before["pid"], before["term"])
 
+    def refused_reload(self, settings):
+        """Returns the log."""
+        before = self.status()
+        self.configure(settings)
+        self.process.send_signal(signal.SIGHUP)
+        unchanged = {key: before[key] for key in ("agent", "refused")}
+        wait_for(lambda: (now := self.status()) and not unchanged.items() <= now.items())
+        after = self.status()
+        assert (after["agent"], after["role"]) == (before["agent"], before["role"])
+        return (self.host.folder / f"{self.host.name}.log").read_text()
+
     def held(self):
         return self.host.addresses() & {V4, V6, OTHER}
 
@@ -75,7 +86,7 @@ class Agent:
 def lan(tmp_path_factory):
     lan = Lan(tmp_path_factory.mktemp("lan"))
     lan.numbers = count()
-    groups = (f'name = "{lease}-{n}"\nlease = "{lease}"' for lease in LEASES for n in range(12))
+    groups = (f'name = "{lease}-{n}"\nlease = "{lease}"' for lease in LEASES for n in range(20))
     lan.start_node("".join(f"[[group]]\n{group}\n" for group in groups))
     yield lan
     lan.close()
@@ -161,6 +172,102 @@ def test_removing_the_address_spares_the_others_of_its_subnet(hosts, group):
     a.host.sh("ip address add 198.51.100.2/24 dev eth0")
     a.host.stop_processes()
     assert {one for one in a.host.addresses() if "198.51" in one} == {"198.51.100.2/24"}
+
+
+ADD_V6 = f"""
+import asyncio, ipaddress
+from coord.agent.settings import VirtualIp
+from coord.agent.virtual_ip.interface import Interface, add
+virtual = VirtualIp(ipaddress.ip_interface("{V6}"), "eth0")
+asyncio.run(add(asyncio.run(Interface.read(virtual)), 6))
+"""
+
+
+@pytest.mark.parametrize(
+    "own",
+    [
+        "ip address add fd00::2/64 dev eth0 valid_lft 900 preferred_lft 900",
+        "ip address add fd00::2/64 dev eth0 valid_lft 900 preferred_lft 0",
+        f"ip address add fd00::2/64 dev eth0; ip address add {V6} dev eth0 nodad",
+    ],
+    ids=["with a lifetime", "deprecated", "beside an old hook's"],
+)
+def test_the_route_of_the_hosts_ipv6_address_does_not_expire_with_the_virtual_ip(hosts, own):
+    host = hosts[0]
+    host.sh(f"ip -6 address flush dev eth0 scope global; {own}")
+    host.sh(f"{sys.executable} -c '{ADD_V6}'; ip address del {V6} dev eth0")
+    (route,) = json.loads(host.sh("ip -j -6 route show fd00::/64"))
+    assert route.get("expires", 900) > 6
+
+
+def test_an_ipv6_address_gets_a_route_if_only_virtual_ips_share_its_prefix(hosts):
+    host = hosts[0]
+    flush = "ip -6 address flush dev eth0 scope global"
+    other = "ip address add fd00::2/64 dev eth0 nodad noprefixroute valid_lft 60 preferred_lft 0"
+    for add in (f"{sys.executable} -c '{ADD_V6}'", f"{SCRIPT} add {V6} eth0"):
+        host.sh(f"{flush}; ip -6 route flush fd00::/64; {other}; {add}")
+        assert host.sh("ip -6 route show fd00::/64")
+
+
+def test_the_script_leaves_the_route_of_the_hosts_ipv6_address(hosts):
+    # As with DHCPv6: the address has no prefix, and the route comes from the router.
+    hosts[0].sh(
+        "ip -6 address flush dev eth0 scope global; ip address add fd00::2/128 dev eth0;"
+        "ip route add fd00::/64 dev eth0 metric 256 proto kernel expires 900;"
+        f"{SCRIPT} add {V6} eth0; {SCRIPT} del {V6} eth0"
+    )
+    assert hosts[0].sh("ip -6 route show fd00::/64")
+
+
+ALONE = "198.51.100.1/24"
+EMPTY_INTERFACE = "ip link add v0 type veth peer name v1; ip link set v0 up; ip link set v1 up"
+
+
+def test_a_recorded_address_is_not_taken_for_the_hosts_own(hosts, group, tmp_path, monkeypatch):
+    (records := tmp_path / "records").mkdir()
+    monkeypatch.setitem(ENVIRONMENT, "COORD_VIRTUAL_IPS", str(records))
+    hosts[0].sh(EMPTY_INTERFACE)
+    # Behind a shell, the agent does not recognise the script, as if an older release had run it.
+    a = Agent(hosts[0], group, f"[hooks]\non_promote = \"sh -c '{SCRIPT} add {ALONE} v0'\"\n")
+    a.until(serving=True)
+    (record,) = records.iterdir()
+
+    record.rename(tmp_path / "hidden")
+    assert "is the only address of v0" in a.refused_reload(setting(ALONE, interface="v0"))
+    (tmp_path / "hidden").rename(record)
+
+    a.reload(setting(ALONE, interface="v0"))
+    wait_for(lambda: "dynamic" in a.host.sh("ip -4 address show dev v0"))
+    a.host.stop_processes()
+    assert ALONE not in a.host.sh("ip address")
+
+
+def test_an_address_that_was_made_permanent_is_still_removed(hosts, group):
+    hosts[0].sh(EMPTY_INTERFACE)
+    a = Agent(hosts[0], group, setting(ALONE, interface="v0"))
+    a.until(serving=True)
+    a.host.sh(f"ip address replace {ALONE} dev v0")
+    a.host.stop_processes()
+    assert ALONE not in a.host.sh("ip address")
+
+
+def test_a_reload_to_an_unusable_setting_is_refused(hosts, group, monkeypatch):
+    without = ("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin")
+    with monkeypatch.context() as patch:
+        patch.setattr(hosts[0], "enter", (*hosts[0].enter, *without))
+        a = Agent(hosts[0], group, "")
+    a.until(serving=True)
+    log = a.refused_reload(setting(V4, interface="eth9"))
+    assert "there is no interface eth9" in log
+    assert "lacks CAP_NET_ADMIN" in log
+
+
+def test_a_fault_that_the_member_already_has_does_not_prevent_a_reload(hosts, group):
+    a = Agent(hosts[0], group, setting(V4, interface="eth9"))
+    wait_for(lambda: "no interface eth9" in a.status().get("trouble", ""))
+    before = a.status()["agent"]
+    a.process.send_signal(signal.SIGHUP)
+    wait_for(lambda: a.status().get("agent") not in (None, before))
 
 
 def test_an_old_guardian_removes_the_address_and_runs_the_hook(hosts, group, tmp_path):

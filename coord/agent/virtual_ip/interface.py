@@ -10,11 +10,12 @@ import json
 import logging
 import os
 import shutil
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv6Interface, ip_interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from coord.agent.settings import VirtualIp
 from coord.errors import Unavailable
@@ -52,10 +53,13 @@ class Interface:
     has_neighbours: bool
     """It uses ARP and neighbour discovery."""
     addresses: tuple[Assigned, ...]
+    claimed: bool
+    """An agent or its hook is known to have put the virtual IP here."""
 
     @classmethod
-    async def read(cls, virtual: VirtualIp) -> Self | None:
-        """None if there is no such interface. Raises Unavailable."""
+    async def read(cls, virtual: VirtualIp, *, claimed: bool = False) -> Self | None:
+        """None if there is no such interface. A recorded address always counts as `claimed`.
+        Raises Unavailable."""
         try:
             (link,) = json.loads(await run("ip", "-j", "address", "show", "dev", virtual.interface))
         except Unavailable as error:
@@ -65,7 +69,7 @@ class Interface:
         addresses = tuple(
             Assigned(
                 ip_interface(f"{entry['local']}/{entry['prefixlen']}"),
-                leased=entry.get("dynamic", False) and not entry["preferred_life_time"],
+                leased=_is_leased(entry),
                 usable=not (entry.get("tentative") or entry.get("dadfailed")),
             )
             for entry in link["addr_info"]
@@ -74,7 +78,9 @@ class Interface:
         ethernet_address = link["address"] if link.get("link_type") == "ether" else ""
         flags = set(link["flags"])
         has_neighbours = not flags & {"NOARP", "LOOPBACK"}
-        return cls(virtual, "LOWER_UP" in flags, ethernet_address, has_neighbours, addresses)
+        claimed = claimed or bool(_find_records(virtual))
+        up = "LOWER_UP" in flags
+        return cls(virtual, up, ethernet_address, has_neighbours, addresses, claimed)
 
     @property
     def assigned(self) -> list[Assigned]:
@@ -87,7 +93,20 @@ class Interface:
         address = self.virtual.address
         others = (one.address for one in self.addresses if one.address.ip != address.ip)
         is_alone = not any(other.version <= address.version for other in others)
-        return is_alone and any(not one.leased for one in self.assigned)
+        return is_alone and not self.claimed and any(not one.leased for one in self.assigned)
+
+    @property
+    def shares_prefix(self) -> bool:
+        """Whether the host has an address of its own in the virtual IP's network."""
+        address = self.virtual.address
+        own = (one.address.ip for one in self.addresses if not one.leased)
+        return any(ip != address.ip and ip in address.network for ip in own)
+
+
+def _is_leased(entry: dict[str, Any]) -> bool:
+    # An autoconfigured IPv6 address can be dynamic and deprecated too, but is never `nodad`.
+    flagged = entry.get("dynamic") and (entry["family"] == "inet" or entry.get("nodad"))
+    return bool(flagged) and not entry["preferred_life_time"]
 
 
 def why_unusable(virtual: VirtualIp, interface: Interface | None) -> str:
@@ -98,13 +117,25 @@ def why_unusable(virtual: VirtualIp, interface: Interface | None) -> str:
     if interface.is_host_address:
         return (
             f"{virtual.address.ip} is the only address of {name}, so it is taken for the host's "
-            f"own; choose an unused one, or remove it with `ip address del`"
+            f"own; choose an unused one, or remove it with `ip address del`. If a hook has added "
+            f"it, restart the agent instead of reloading it"
         )
     if not interface.up:
         return f"the interface {name} is down"
     if virtual.address.version == 6 and read_sysctl(f"ipv6/conf/{name}/disable_ipv6") != "0":
         return f"IPv6 is disabled on {name}"
     return ""
+
+
+async def find_faults(virtual_ips: Iterable[VirtualIp]) -> list[str]:
+    """Examines the interfaces, and returns each distinct result of `why_unusable`."""
+    faults = []
+    for virtual in virtual_ips:
+        try:
+            faults.append(why_unusable(virtual, await Interface.read(virtual)))
+        except Unavailable as error:
+            faults.append(error.message)
+    return [fault for fault in dict.fromkeys(faults) if fault]
 
 
 def missing_capabilities() -> str:
@@ -116,17 +147,22 @@ def missing_capabilities() -> str:
     if not missing:
         return ""
     return (
-        f"the agent lacks {' and '.join(missing)}; under systemd, link the drop-in virtual-ip.conf"
+        f"the agent lacks {' and '.join(missing)}; under systemd, link the drop-in virtual-ip.conf "
+        f"and restart the service"
     )
 
 
-async def add(virtual: VirtualIp, lifetime_s: int) -> None:
-    """Adds the address, or renews its lifetime. Raises Unavailable."""
-    if record := _record_path(virtual):
-        with suppress(OSError):
-            record.write_text(f"{virtual.address} {virtual.interface}\n")
-    # Duplicate address detection would take a second, and fail while a hung host has the address.
-    flags = ("nodad",) if virtual.address.version == 6 else ()
+async def add(interface: Interface, lifetime_s: int) -> None:
+    """Adds the virtual IP, or renews its lifetime. Raises Unavailable."""
+    virtual = interface.virtual
+    _write_record(virtual)
+    flags = []
+    if virtual.address.version == 6:
+        # Duplicate address detection takes a second, and fails while a hung host has the address.
+        flags.append("nodad")
+        if interface.shares_prefix:
+            # A prefix has one route for all its addresses, which would get this one's lifetime.
+            flags.append("noprefixroute")
     lifetimes = ("valid_lft", str(lifetime_s), "preferred_lft", "0")
     await run(*_command("replace", virtual), *lifetimes, *flags)
 
@@ -139,7 +175,7 @@ async def remove(virtual: VirtualIp) -> None:
         interface = await Interface.read(virtual)
         if interface and any(one.address == virtual.address for one in interface.assigned):
             raise
-    if record := _record_path(virtual):
+    for record in _find_records(virtual):
         with suppress(OSError):
             record.unlink()
 
@@ -205,6 +241,19 @@ def read_sysctl(path: str) -> str:
     return ""
 
 
-def _record_path(virtual: VirtualIp) -> Path | None:
-    directory = os.environ.get(RECORDS_VARIABLE)
-    return Path(directory, f"{virtual.address.ip}@{virtual.interface}") if directory else None
+def _write_record(virtual: VirtualIp) -> None:
+    if directory := os.environ.get(RECORDS_VARIABLE):
+        record = Path(directory, f"{virtual.address.ip}@{virtual.interface}")
+        with suppress(OSError):
+            record.write_text(f"{virtual.address} {virtual.interface}\n")
+
+
+def _find_records(virtual: VirtualIp) -> list[Path]:
+    """A hook names its record as the operator has spelt the address."""
+    directory, found = os.environ.get(RECORDS_VARIABLE), []
+    for record in Path(directory).glob("*@*") if directory else ():
+        address, _, name = record.name.partition("@")
+        with suppress(ValueError):
+            if (ip_address(address), name) == (virtual.address.ip, virtual.interface):
+                found.append(record)
+    return found

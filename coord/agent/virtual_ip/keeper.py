@@ -62,8 +62,12 @@ class AddressKeeper:
         """For how many intervals each address has been in service."""
         self._cleared: set[VirtualIp] = set()
         """Known not to be here on this member's behalf."""
+        self._claimed: set[VirtualIp] = set()
+        """May be here on this member's behalf, so never taken for the host's own."""
 
     def start(self) -> None:
+        if self._supervisor.active_grant is not None:  # From the previous agent.
+            self._claimed = {*self._plan.configured, *self._plan.former}
         if not self._plan.is_empty:
             self._task = asyncio.create_task(self._run())
             mark_essential(self._task)
@@ -107,12 +111,12 @@ class AddressKeeper:
         """Returns why the host cannot serve at an address. Raises Unavailable if a change fails."""
         plan = self._plan
         for virtual in list(plan.former):
-            await self._drop(virtual, await Interface.read(virtual))
+            await self._drop(virtual, await self._read(virtual))
             plan.former.remove(virtual)
         await self._run_changed_hooks(grant)
         faults = [host.missing_capabilities()] if plan.configured else []
         for virtual in plan.configured:
-            interface = await Interface.read(virtual)
+            interface = await self._read(virtual)
             faults.append(fault := host.why_unusable(virtual, interface))
             # An address can be on one host only, so in a group with more slots it follows slot 0.
             if grant is None or grant.slot != 0:
@@ -123,7 +127,11 @@ class AddressKeeper:
                 await self._hold(virtual, interface)
         return next(filter(None, faults), "")
 
+    async def _read(self, virtual: VirtualIp) -> Interface | None:
+        return await Interface.read(virtual, claimed=virtual in self._claimed)
+
     async def _hold(self, virtual: VirtualIp, interface: Interface) -> None:
+        self._claimed.add(virtual)
         self._cleared.discard(virtual)
         good = [one for one in interface.assigned if one.address == virtual.address and one.usable]
         if not good:
@@ -136,7 +144,7 @@ class AddressKeeper:
             if other not in good:
                 await host.remove(replace(virtual, address=other.address))
         lease_s = math.ceil(self._supervisor.lease_ms / 1000)
-        await host.add(virtual, lease_s + INTERVAL_S + LIFETIME_SLACK_S)
+        await host.add(interface, lease_s + INTERVAL_S + LIFETIME_SLACK_S)
         rounds = self._rounds[virtual]
         self._rounds[virtual] += 1
         if rounds < FIRST_ANNOUNCEMENTS or rounds % ANNOUNCE_EVERY == 0:
@@ -154,6 +162,7 @@ class AddressKeeper:
                     host.protect_secondaries(virtual)
                     await host.remove(replace(virtual, address=one.address))
         self._cleared.add(virtual)
+        self._claimed.discard(virtual)
 
     def _stop_announcing(self, virtual: VirtualIp) -> None:
         if task := self._announcing.pop(virtual, None):
