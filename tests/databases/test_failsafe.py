@@ -117,6 +117,7 @@ def test_commits_wait_for_a_synchronous_standby_until_it_has_restarted(make_clus
     begin_outage(cluster, hosts)
     if reloaded:
         standby.reload()
+        primary.reload()
     # A frozen guardian neither notices the server's exit nor starts another.
     pids = status(standby)
     os.kill(pids["guardian"], signal.SIGSTOP)
@@ -127,12 +128,15 @@ def test_commits_wait_for_a_synchronous_standby_until_it_has_restarted(make_clus
             commit = pool.submit(primary.insert)
             # With nodes, commits stop waiting for a lost standby after about a second.
             assert not wait_for_futures([commit], timeout=6).done
+            wait_for(lambda: not passes(primary, "/primary"), "it does not serve", timeout=10)
+            assert "commits wait" in status(primary)["trouble"]
             os.kill(pids["guardian"], signal.SIGCONT)
             commit.result(timeout=60)
         except BaseException:
             cluster.crash()
             raise
     wait_for(lambda: standby.count() == 1)
+    wait_for(lambda: passes(primary, "/primary"))
     end_outage(cluster, hosts)
     check_service(*hosts)
     assert servers([primary]) == before

@@ -14,6 +14,9 @@ KEEP_REPLACED: Final = 3
 NO_SYNCHRONOUS_STANDBY: Final = (
     'commits wait for a standby, as synchronous = "strict" requires, and none is connected'
 )
+AWAITED_STANDBY_MISSING: Final = (
+    "commits wait for a standby that is not connected, until it or the nodes are back"
+)
 
 
 class SynchronousMode(IntEnum):

@@ -21,7 +21,11 @@ from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.drivers.settings import NO_SYNCHRONOUS_STANDBY, SynchronousMode
+from coord.agent.drivers.settings import (
+    AWAITED_STANDBY_MISSING,
+    NO_SYNCHRONOUS_STANDBY,
+    SynchronousMode,
+)
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -167,6 +171,7 @@ class PrimaryMonitor:
 
     async def _resume(self) -> None:
         """Take over from the previous agent, if it had completed the promotion."""
+        self._report_commits(await self._control.read())  # The record may be out of reach.
         group_state, own = await self._context.group_record.read(), await self._control.read()
         term = self._role_context.term
         completed = own.writable or term in (group_state.record.term, own.term)
@@ -205,8 +210,7 @@ class PrimaryMonitor:
             wanted["read_only"] = 0
         await control.enforce(wanted)
         own = await control.read()
-        blocked = self._synchronous_mode == SynchronousMode.STRICT and not own.clients
-        self._context.set_not_serving(NO_SYNCHRONOUS_STANDBY if blocked else "")
+        self._report_commits(own)
         if own.replica:
             log.warning("the primary was set to replicate from %s; undoing", own.replica.source)
             await control.detach()
@@ -216,6 +220,15 @@ class PrimaryMonitor:
         else:
             return own
         return await control.read()
+
+    def _report_commits(self, own: ServerState) -> None:
+        """Any one standby can acknowledge. With `on`, only a node can end the wait for the last."""
+        reason = ""
+        if not own.clients and self._synchronous_mode == SynchronousMode.STRICT:
+            reason = NO_SYNCHRONOUS_STANDBY
+        elif not own.clients and own.semisync and self._context.group_record.failsafe.offline:
+            reason = AWAITED_STANDBY_MISSING
+        self._context.set_not_serving(reason)
 
     async def _allow_first_clone(self, own: ServerState) -> None:
         """Break the deadlock between a waiting commit and the cloning of the only standby."""

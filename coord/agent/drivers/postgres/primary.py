@@ -16,7 +16,11 @@ from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
-from coord.agent.drivers.settings import NO_SYNCHRONOUS_STANDBY, SynchronousMode
+from coord.agent.drivers.settings import (
+    AWAITED_STANDBY_MISSING,
+    NO_SYNCHRONOUS_STANDBY,
+    SynchronousMode,
+)
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 from coord.interfaces import NodeMs
@@ -171,11 +175,16 @@ class PrimaryMonitor(Monitor):
         return FAST_CYCLE_S if fast else None
 
     def _report_commits(self, connected: list[str]) -> bool:
-        """Returns whether commits wait without a limit. Only `strict` lets them."""
-        strict = self._synchronous_mode == SynchronousMode.STRICT
-        blocked = strict and not any(slot_of(one) in connected for one in self._sync.awaited)
-        self._context.set_not_serving(NO_SYNCHRONOUS_STANDBY if blocked else "")
-        return blocked
+        """Returns whether commits wait without a limit. They wait for every awaited standby, and
+        a lost one stays on that list if it is the last under `strict`, or if no node answers."""
+        present = [slot_of(one) in connected for one in self._sync.awaited]
+        reason = ""
+        if self._synchronous_mode == SynchronousMode.STRICT and not any(present):
+            reason = NO_SYNCHRONOUS_STANDBY
+        elif self._context.group_record.failsafe.offline and not all(present):
+            reason = AWAITED_STANDBY_MISSING
+        self._context.set_not_serving(reason)
+        return bool(reason)
 
     async def _verify(self) -> None:
         sync, settings = self._sync, await self._read_settings()

@@ -2,8 +2,10 @@
 
 from coord.agent.drivers.postgres import verify
 from coord.agent.drivers.postgres.monitor import Context, Monitor
+from coord.agent.drivers.postgres.primary import STANDBYS
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_state
+from coord.agent.drivers.settings import AWAITED_STANDBY_MISSING
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 
@@ -13,6 +15,7 @@ class ResumedPrimary(Monitor):
 
     def __init__(self, context: Context) -> None:
         super().__init__()
+        self._context = context
         self._session = SqlSession(context.server)
         self._sessions.append(self._session)
 
@@ -22,6 +25,8 @@ class ResumedPrimary(Monitor):
     async def _report(self) -> None:
         state = await read_state(self._session)
         settings = await verify.read_settings(self._session)
+        missing = settings.awaited - {name for name, *_ in await self._session.query(STANDBYS)}
+        self._context.set_not_serving(AWAITED_STANDBY_MISSING if missing else "")
         self.progress = state.applied_lsn
         self.replication = Replication(
             state=ReplicationState.PRIMARY,
