@@ -176,7 +176,7 @@ class SemisyncDriver(DatabaseDriver):
             self._context.set_objection("")
         if self._server.marked(EMPTY):
             raise Unavailable("its copy of the data is incomplete")
-        unblocking = asyncio.create_task(release_locks(self._server))
+        unblocking = asyncio.create_task(release_locks(self._control))
         try:
             try:
                 await catch_up(self._context, role_context.term)
@@ -251,6 +251,8 @@ class SemisyncDriver(DatabaseDriver):
             await control.enforce({**control.durability(), control.wait_variable: 0})
         if await self._server.apply_settings() and isinstance(self._role, StandbyMonitor):
             self._role.credentials_changed = True
+        if isinstance(self._role, StandbyMonitor):
+            await self._role.check_locks()
 
     async def _fence(self) -> None:
         with suppress(Unavailable):

@@ -8,14 +8,16 @@ from typing import Final, NoReturn
 from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
+from coord.agent.drivers.mysql.connections import Row
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.server import Server
+from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.state import LOCK_WAIT
 from coord.errors import StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
 
 LOCK_CHECK_S: Final = 0.25
+IDLE_S: Final = 2
 ROW_LOCK_WAITS: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'"
 INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
@@ -29,6 +31,7 @@ async def catch_up(context: Context, term: int) -> None:
         reason = context.unmanaged_source(await context.control.read(), group_state)
         if reason and not (group_state.forced and group_state.owner_term == term):
             _refuse(context, reason)
+    await _end_delay(context, term)
     failed: dict[str, str] = {}
     while True:
         decision = await tracker.promotion(
@@ -52,11 +55,12 @@ async def catch_up(context: Context, term: int) -> None:
             failed[source] = error.message
 
 
-async def release_locks(server: Server) -> None:
+async def release_locks(control: ReplicationControl) -> None:
     """Run during a promotion. A client's lock, such as a backup's, would delay it
     indefinitely. The server does not report a lock's holder, so all clients are disconnected."""
+    server = control.server
     previously_blocked: set[int] = set()
-    previous_row_waits = False
+    previous_position: History | None = None
     while True:
         await asyncio.sleep(LOCK_CHECK_S)
         try:
@@ -69,15 +73,44 @@ async def release_locks(server: Server) -> None:
             if one["User"] in (*INTERNAL_USERS, server.settings.role)
             and LOCK_WAIT.fullmatch(one["State"] or "")
         }
-        row_waits = int(counter["Value"]) > 0
-        if blocked & previously_blocked or (row_waits and previous_row_waits):
+        # The counter alone proves nothing: parallel appliers also wait for each other.
+        position = await _replay_position(control) if int(counter["Value"]) else None
+        stalled = position is not None and position == previous_position
+        if stalled or blocked & previously_blocked:
             log.warning("a lock blocks the promotion; disconnecting clients")
             for one in sessions:
-                replication = one["User"] in INTERNAL_USERS or "Binlog" in one["Command"]
-                if not replication and one["Id"] not in blocked:
+                if _may_disconnect(one, server.settings.role):
                     with suppress(Unavailable):  # It may have disconnected.
                         await server.query(f"KILL {one['Id']}")
-        previously_blocked, previous_row_waits = blocked, row_waits
+        previously_blocked, previous_position = blocked, position
+
+
+async def _replay_position(control: ReplicationControl) -> History | None:
+    """None if nothing is left to apply. Empty if the server does not tell."""
+    try:
+        state = await control.read()
+    except Unavailable:  # The query can wait behind a STOP REPLICA that waits for the applier.
+        return History()
+    return None if state.history and state.applied.contains(state.history) else state.applied
+
+
+def _may_disconnect(session: Row, agent: str) -> bool:
+    """Ending one of the agent's statements would fail the promotion. An idle session of its account
+    is either an operator's, which may hold the lock, or one that an agent opens again."""
+    if session["User"] == agent:
+        return bool(session["Command"] == "Sleep" and session["Time"] >= IDLE_S)
+    return session["User"] not in INTERNAL_USERS and "Binlog" not in session["Command"]
+
+
+async def _end_delay(context: Context, term: int) -> None:
+    """What a delayed copy has applied cannot be undone, so decide first by what it has received."""
+    state = await context.control.read()
+    if state.replica and state.replica.delayed:
+        decision = await context.tracker.promotion(state.history or state.applied, term)
+        if decision.action is PromotionStep.WAIT:
+            _refuse(context, decision.reason)
+        log.warning("ending the replication delay for the promotion")
+        await context.control.end_delay()
 
 
 async def _apply_relay_log(context: Context, term: int) -> History:
@@ -85,9 +118,6 @@ async def _apply_relay_log(context: Context, term: int) -> History:
     if state.history is None or not state.applied.contains(state.history):
         context.set_not_serving("it is applying the transactions that it has received")
     try:
-        if state.replica and state.replica.delayed:
-            log.warning("ending the replication delay for the promotion")
-            await context.control.end_delay()
         return (await context.control.drain()).applied
     except StorageError as error:
         group_state = await context.group_record.read()

@@ -12,11 +12,12 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
+from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
 from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
 from coord.agent.drivers.mysql.server import EMPTY
-from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
+from coord.agent.drivers.mysql.state import LOCK_WAIT, ReplicaStatus, ServerState
 from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
@@ -54,6 +55,7 @@ class StandbyMonitor:
         """The primary's position when `_lag` was computed."""
         self._replay_lag = ReplayLag()
         self._lag_ms: int | None = None
+        self._blocked = False
         self._joining_until = NodeMs(0)
         self._retry_at = NodeMs(0)
         self._retried = False
@@ -88,6 +90,18 @@ class StandbyMonitor:
         # Without a primary to compare with, having applied everything does not make it current.
         self._lag_ms = None if self._lag is None and not behind_ms else behind_ms
 
+    async def check_locks(self) -> None:
+        """SHOW REPLICA STATUS omits the state of parallel appliers, which are MySQL's default."""
+        sessions = []
+        if self._lag_ms:
+            (sessions,) = await self._context.server.query_each(
+                "SHOW PROCESSLIST", timeout_s=READ_TIMEOUT_S
+            )
+        self._blocked = any(
+            one["User"] == "system user" and LOCK_WAIT.fullmatch(one["State"] or "")
+            for one in sessions
+        )
+
     def _compare_progress(self, own: ServerState, source: Source) -> None:
         self._source_progress = source.state.applied.progress
         self._lag = max(0, self._source_progress - own.applied.progress)
@@ -107,7 +121,7 @@ class StandbyMonitor:
             detail = f"it replicates from {replica.source}, which is not the primary"
         elif self._joining() and not self._listed:
             state, detail = ReplicationState.STARTING, "it is joining the primary"
-        elif self._lag_ms and replica.blocked:
+        elif self._lag_ms and self._blocked:
             detail = "a lock on this standby blocks replay; see SHOW PROCESSLIST"
         streaming = state is ReplicationState.STREAMING
         waited_for = streaming and own.ack_active and self._listed

@@ -93,10 +93,6 @@ class ReplicaStatus:
         return bool(self.row["SQL_Delay"])
 
     @property
-    def blocked(self) -> bool:
-        return bool(LOCK_WAIT.fullmatch(self._get("Replica_SQL_Running_State") or ""))
-
-    @property
     def lag_ms(self) -> int | None:
         seconds = self._get("Seconds_Behind_Source")
         return None if seconds is None else 1000 * int(seconds)
