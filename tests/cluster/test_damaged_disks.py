@@ -102,6 +102,7 @@ async def test_a_node_can_be_downgraded_only_after_a_leader_has_refilled_it(tmp_
         log = cluster.folder / "n3.log"
         await cluster.start("n3")
         await eventually(lambda: "abstains from elections" in log.read_text())
+        await eventually(lambda: cluster.status("n3"))  # It has replaced its damaged journal.
         await cluster.kill("n3")
         cluster.nodes["n3"].place = old
         assert await exit_code(cluster, "n3") == 2

@@ -52,7 +52,7 @@ async def serve_name(name, reader, writer):
 
 
 @asynccontextmanager
-async def haproxy(cluster):
+async def haproxy(cluster, *, node_checks="inter 500ms fastinter 100ms"):
     """Runs HAProxy, and for each member a server that sends the member's name."""
     proxy = Proxy(cluster)
     changes = {
@@ -63,6 +63,7 @@ async def haproxy(cluster):
         # A busy test machine can delay all nodes at once.
         "timeout connect 200ms": "timeout connect 5s\n    timeout check 5s",
         "timeout server 300ms": "timeout server 5s",
+        "inter 500ms fastinter 100ms": node_checks,
         "timeout check 1s": "timeout check 15s",
     }
     async with AsyncExitStack() as stack:
@@ -157,7 +158,9 @@ async def test_overlapping_checks_each_reach_the_one_node_that_knows(tmp_path):
     def answer(node, path):
         return 200 if path == "/readyz" or node == knowing else 503
 
-    async with fake_nodes(cluster, answer), haproxy(cluster) as proxy, ClientSession() as client:
+    # The interval also limits a check's TLS handshake, which the 50 others can delay.
+    patient = haproxy(cluster, node_checks="inter 60s")
+    async with fake_nodes(cluster, answer), patient as proxy, ClientSession() as client:
 
         async def check(path="/primary/orders/db-1"):
             async with client.get(f"http://{LOOPBACK}:{proxy.checks}{path}") as response:
