@@ -346,6 +346,7 @@ def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan)
         always=program.run == Run.ALWAYS,
         role_changes=driver.role_changes,
         role_specific_start=driver.role_specific_start,
+        has_data=isinstance(driver, DatabaseDriver),
         checks=checks,
         stop_timeout_ms=program.stop_timeout_ms,
         start_timeout_ms=program.start_timeout_ms,

@@ -15,7 +15,9 @@ The rules:
 4. A program that exits or fails its checks is restarted: at once the first time, then with growing
    delays. The member keeps its role meanwhile, because a restart is faster than any failover. When
    the restart budget is used up, it steps down at once instead of letting the lease expire. Waiting
-   for the coordinator, and restarts that the driver requests, do not count.
+   for the coordinator, and restarts that the driver requests, do not count. A program that is not
+   ready after the start timeout is restarted too, but its member reports itself failed meanwhile.
+   The coordinator then moves the slot if, and only if, another member can take it.
 5. The slot moves only after every process that worked under it has stopped.
 6. While the group is paused, a failed check or a missed start timeout is only reported.
 7. Virtual IPs are added when the program is promoted, and removed after its work has stopped, so
@@ -93,6 +95,9 @@ class Rules:
     role_specific_start: bool = False
     """Preparing a start differs between primary and standby, and may take long. A role change
     cancels the preparation, and a former primary is restarted as a standby."""
+    has_data: bool = False
+    """The program may be recovering data that no other member has, so a late start does not offer
+    its slot to them."""
     checks: Mapping[str, CheckRule] = field(default_factory=dict)
     stop_timeout_ms: int = 5000
     start_timeout_ms: int = 30_000
@@ -195,6 +200,10 @@ class Supervisor:
         """As last reported by the coordinator."""
         self._overdue = False
         """The start timeout has passed during a pause."""
+        self._awaited_ms: MemberMs | None = None
+        """When the first of the starts began that have not made the program ready."""
+        self._late = ""
+        """Why these starts have taken longer than the start timeout; empty if they have not."""
         self._reported_failure = ""
         self.holding: Grant | None = None
         """The grant under which the virtual IPs belong on this host."""
@@ -330,6 +339,7 @@ class Supervisor:
             self.phase = Phase.READY if handoff.ready else Phase.STARTING
             self._serving, self._followed = handoff.serving, handoff.followed
             self._spawned, self._started_ms = True, now
+            self._awaited_ms = None if handoff.ready else now
         for name, rule in self.rules.checks.items():
             self._health[name].good = rule.host or handoff.ready
             if cause := (pause or {}).get(name):
@@ -403,6 +413,8 @@ class Supervisor:
         """The program's process is running. The start timeout begins."""
         self._started_ms = now
         self._spawned = True
+        if self._awaited_ms is None:
+            self._awaited_ms = now
         self._note_ready()
         return self._reconcile(now)
 
@@ -530,6 +542,7 @@ class Supervisor:
     def _note_ready(self) -> None:
         if self.phase == Phase.STARTING and not self._pending_checks():
             self.phase, self._restart_reason, self._overdue = Phase.READY, "", False
+            self._awaited_ms, self._late = None, ""
 
     def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.rules.start_timeout_ms
@@ -578,12 +591,16 @@ class Supervisor:
             if not step:
                 break
             actions += step
-        return actions + self._report_tolerated()
+        return actions + self._report_failure()
 
-    def _report_tolerated(self) -> list[Action]:
-        """Keeps a switchover from choosing a standby whose check fails. A primary stays healthy, or
-        it would lose the slot at the end of the pause without an attempt to restart."""
-        failure = "" if self._granted or self.active_grant or self.problem else self.tolerated
+    def _report_failure(self) -> list[Action]:
+        """Reports the failures for which the member does not step down.
+
+        A tolerated one keeps a switchover from choosing a standby. A primary stays healthy, or it
+        would lose the slot at the end of the pause without an attempt to restart.
+        """
+        tolerated = "" if self._granted or self.active_grant else self.tolerated
+        failure = "" if self.problem else self._late or tolerated
         changed, self._reported_failure = failure != self._reported_failure, failure
         return [ReportHealth(not failure, failure)] if changed and not self.problem else []
 
@@ -642,6 +659,7 @@ class Supervisor:
         self._followed = None
         if not self.rules.always:
             self._restart_reason = ""
+            self._awaited_ms, self._late = None, ""
         return [SetKillDeadline(None)]
 
     def _bring_up(self, now: MemberMs) -> list[Action]:
@@ -722,6 +740,7 @@ class Supervisor:
     def _handle_failure(self, now: MemberMs, reason: str) -> list[Action]:
         """Rule 4: restart in place, or step down."""
         self._restart_reason = reason
+        self._note_late(now, reason)
         over_budget = self._count_failure(now) - self.rules.restarts
         if over_budget <= 0:
             delay_ms = 0 if self._failures == 1 else RESTART_DELAY_MS << min(self._failures - 2, 16)
@@ -730,6 +749,13 @@ class Supervisor:
             return [WriteLog(f"{reason}; {which}", is_error=True)]
         self._resume_ms = now + min(UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS)
         return self._step_down(f"{reason}; {self.rules.restarts} restarts in place are used up")
+
+    def _note_late(self, now: MemberMs, reason: str) -> None:
+        """Starts that end early add up. After a pause, the program gets one more full start."""
+        if self.paused or self._overdue or self.rules.has_data:
+            self._awaited_ms = None
+        elif self._awaited_ms is not None and now >= self._awaited_ms + self.rules.start_timeout_ms:
+            self._late = reason
 
     def _count_failure(self, now: MemberMs) -> int:
         """Counts a failure, after resetting the count if `within_ms` passed without one."""

@@ -20,6 +20,7 @@ start_timeout = "5m"
 kind = "command"
 command = "sh -c 'test -e {ready} || exit 7'"
 interval = "100ms"
+timeout = "30s"
 fall = 1000
 """
 
@@ -52,8 +53,13 @@ async def test_the_state_follows_the_program_and_survives_reloads(agent_group, t
         await eventually(lambda: is_in("starting", "exit code 7"))
         await reload()
         await eventually(lambda: is_in("starting", "exit code 7"))
-        status = await agent.status()
-        assert (status["serving"], "exit code 7" in status["trouble"]) == (False, True)
+
+        async def has_checked():
+            status = await agent.status()
+            assert not status.get("serving")
+            return "exit code 7" in status.get("trouble", "")
+
+        await eventually(has_checked)
 
         ready.touch()
         await eventually(lambda: is_in("serving"))
@@ -69,3 +75,21 @@ async def test_the_state_follows_the_program_and_survives_reloads(agent_group, t
         await eventually(lambda: is_in("serving"))
         assert (await client.primary(agents.group)).term == status["term"]
         following.cancel()
+
+
+async def test_a_program_that_misses_its_start_timeout_keeps_the_slot_only_while_alone(
+    agent_group, tmp_path
+):
+    settings = SETTINGS.format(ready=tmp_path / "never")
+    async with agent_group() as agents, coord.Client(agents.endpoints) as client:
+        late = await agents.agent("a", settings.replace('"5m"', '"300ms"\nrestarts = 1000'))
+
+        async def is_restarting():
+            primary = await client.primary(agents.group)
+            return primary and "not ready within 300 ms" in primary.state_detail and primary
+
+        first = await eventually(is_restarting)
+        async with coord.Member(agents.group, "b", endpoints=agents.endpoints) as standby:
+            await eventually(standby.is_primary)
+            assert standby.term() == first.term + 1
+            await late.until(role="standby")

@@ -277,6 +277,61 @@ def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
     assert "not ready within 5000 ms (checks: http)" in harness.supervisor.problem
 
 
+def reports(harness):
+    return [action.healthy for action in harness.done if isinstance(action, ReportHealth)]
+
+
+def starting(**rules):
+    harness = Harness(always=False, checks={"it": CheckRule()}, start_timeout_ms=100, **rules)
+    harness.renew()
+    harness.do("promoted", FIRST)
+    harness.do("started")
+    return harness
+
+
+@pytest.mark.parametrize("end", ["ready", "demoted"])
+def test_a_late_program_is_reported_as_failed_while_it_is_restarted(end):
+    harness = starting()
+    harness.wait(100)
+    assert reports(harness) == [False]
+    assert harness.exit() == [Start(FIRST)]
+    harness.do("started")
+    assert reports(harness) == [False]
+    if end == "ready":
+        harness.do("checked", "it", True)
+    else:
+        harness.do("demoted", FIRST)
+        harness.exit()
+    assert reports(harness) == [False, True]
+    assert StepDown(0) not in harness.done
+
+
+def test_starts_that_end_early_add_up_to_a_late_one():
+    harness = starting()
+    for expected in ([], [False]):
+        harness.wait(60)
+        harness.exit()
+        harness.do("started")
+        assert reports(harness) == expected
+
+
+def test_a_late_database_is_only_restarted():
+    harness = starting(has_data=True)
+    harness.wait(100)
+    assert (harness.exit(), reports(harness)) == ([Start(FIRST)], [])
+
+
+def test_a_program_that_was_late_in_a_pause_gets_another_start():
+    harness = starting()
+    harness.do("set_paused", True)
+    harness.wait(500)
+    harness.do("set_paused", False)
+    assert (harness.exit(), reports(harness)) == ([Start(FIRST)], [])
+    harness.do("started")
+    harness.wait(100)
+    assert reports(harness) == [False]
+
+
 def test_it_says_why_the_program_does_not_serve():
     harness = Harness(
         always=False, checks={"http": CheckRule(fall=1)}, role_changes=frozenset(RoleChange)
