@@ -366,7 +366,12 @@ class Journal:
         elif self._roll:
             log.info("dropped the journal's last write, which was interrupted")
         for segment in obsolete:
-            self._disk.remove(segment.name)
+            if self._segments:
+                self._disk.remove(segment.name)
+            else:
+                # It is written again below. No node starts from a directory without any segment.
+                self._disk.truncate(segment.name, 0)
+                self._sync_file(segment)
         if self._segments and self._fsync:
             # A killed process may have left its last write in the page cache only.
             self._disk.sync(self._segments[-1].name)

@@ -1,5 +1,6 @@
 """The sync record tells a lost end of the journal from a torn write."""
 
+import itertools
 from contextlib import suppress
 
 import pytest
@@ -8,6 +9,7 @@ from coord.daemon.quarantine import check_quarantine, has_diverged_state, store_
 from coord.engine.interface import Contradiction
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage import sync_record
+from coord.engine.storage.identity import open_identity
 from coord.engine.storage.journal import Journal
 from coord.engine.stored_log import read_log
 from coord.errors import ConfigError, StorageError
@@ -103,6 +105,35 @@ def test_no_power_loss_during_the_repair_ends_the_abstention():
         assert journal.abstaining, seed
         assert journal.committed == 0, "the lost writes may have replaced the entries that remain"
         assert journal.getCurrentTerm() > 3
+
+
+@pytest.mark.parametrize("filler", FILLERS)
+@pytest.mark.parametrize("whole", [True, False], ids=["whole journal", "its end"])
+def test_a_node_starts_again_after_an_interruption_at_each_step_of_the_repair(filler, whole):
+    def start(disk):
+        open_identity(disk, SeededRandom(1), cluster_id="c", node="n1", create=True)
+        check_quarantine(disk)
+        return opened(disk)
+
+    damaged = MemoryDisk()
+    start(damaged)
+    filled(damaged)
+    lose_end(damaged, damaged.size(segments(damaged)[-1]) if whole else 5, FILLERS[filler])
+    for steps in itertools.count():
+        for seed in (None, *range(10)):  # The process is killed, or the power fails.
+            disk, finished = damaged.copy(), False
+            disk.cut_power_after(steps)
+            with suppress(PowerLoss):
+                start(disk)
+                finished = True
+            disk.close() if seed is None else disk.crash(SeededRandom(seed))
+            journal = start(disk)
+            assert (journal.abstaining, len(journal)) == (True, 0 if whole else 4), (steps, seed)
+            assert journal.getCurrentTerm() > 3
+            assert content(start(disk)) == content(journal)
+        if finished:
+            break
+    assert steps > 10
 
 
 @pytest.mark.parametrize("error", [Contradiction("found"), StateDiverged("found")])
