@@ -5,7 +5,7 @@ import pytest
 from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import run_from
-from tests.support.releases.recordings import releases_below
+from tests.support.releases.recordings import RELEASES, releases_below
 
 pytestmark = pytest.mark.slow
 
@@ -21,3 +21,13 @@ async def test_apply_is_refused_and_names_the_old_node(tmp_path, previous_releas
         assert "feature level 4: upgrade or start" in output
         assert "n3 first" in output
         await cluster.ready()
+
+
+async def test_a_setting_that_an_old_leader_would_ignore_is_refused(tmp_path):
+    old = run_from(RELEASES[1].unpack(tmp_path / "previous"))
+    async with LocalCluster(tmp_path / "cluster", nodes=1, places=[old]) as cluster:
+        edited = tmp_path / "edited.toml"
+        group = '[[group]]\nname = "g"\nserve_timeout = "5s"\n'
+        edited.write_text(cluster.config.read_text() + group)
+        output = await coordctl(cluster, "config", "apply", str(edited), "--yes", fails=True)
+        assert "serve_timeout needs feature level 8 on every node: upgrade n1" in output

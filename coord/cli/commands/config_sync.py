@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from coord.api.v1 import admin_pb2
+from coord.cli.commands.group import check_support
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import DIFFERS
 from coord.cli.output.prompts import confirm_or_exit
@@ -153,6 +154,7 @@ def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOpt
     comparison = Comparison(settings, file)
     changes, notes = comparison.select(Action.APPLY), list(comparison.consequences())
     if changes:
+        check_support(comparison.client, *(group.spec for group in comparison.plan.groups))
         _confirm_and_apply(settings, comparison, notes, change, ask=not yes)
     remaining = comparison.select(Action.RELOAD, Action.RESTART, Action.MANUAL)
     if settings.as_json:

@@ -70,10 +70,15 @@ def _parse_duration_or_off(text: str) -> int:
     return 0 if text.lower() == "off" else parse_duration(text)
 
 
-def check_support(cluster: ClusterClient, given: dict[str, Any]) -> None:
+def _spec_of(given: dict[str, Any]) -> GroupSpec:
+    return GroupSpec(
+        **{one.attribute: given[one.name] for one in GROUP_SETTINGS if given[one.name]}
+    )
+
+
+def check_support(cluster: ClusterClient, *specs: GroupSpec) -> None:
     """Raises Conflict. An older leader would ignore a new setting, and report success."""
-    values = {one.attribute: given[one.name] for one in GROUP_SETTINGS if given[one.name]}
-    level, setting = required_level(GroupSpec(**values))
+    level, setting = max(map(required_level, specs), default=(0, ""))
     if not level:
         return
     status = cluster.call(
@@ -220,7 +225,7 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
     apply_options(request.spec, given)
     cluster = connect(settings)
-    check_support(cluster, given)
+    check_support(cluster, _spec_of(given))
     settings.show(
         cluster.call(request, admin_pb2.CreateGroupResponse),
         lambda _: change.format_result(f"{group} is created; its first member will be primary."),
@@ -246,7 +251,7 @@ def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **giv
     if not apply_options(types_pb2.GroupSpec(), given):
         raise click.UsageError("Specify at least one setting, for example --lease 3s.")
     cluster = connect(settings)
-    check_support(cluster, given)
+    check_support(cluster, _spec_of(given))
     current = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(
         name=group, spec=current.spec, generation=current.generation, **change.fields

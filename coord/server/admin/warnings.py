@@ -48,6 +48,7 @@ def group_warnings(
     if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
         vacancy = []  # The old primary may still be running, and other remedies would be refused.
     warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
+    warnings += _address_warnings(group, members)
     warnings += _standby_warnings(members)
     warnings += _passed_over_warnings(state, group, age_ms)
     warnings += _failsafe_warnings(state, group, status, wall_ms)
@@ -98,6 +99,17 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
             f"limit: the next one waits for an operator"
         )
     return warnings
+
+
+def _address_warnings(group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
+    """Includes standbys, so that the fault is found before a failover."""
+    lacking = [member for member in members if group.routers and member.role and not member.address]
+    lacking.sort(key=lambda member: not member.slots)
+    return [
+        f"{member.id} has no address, so routers cannot send requests to it; set `address` in its "
+        f"Member or agent.toml"
+        for member in lacking[:NAMED_MAX]
+    ]
 
 
 def _standby_warnings(members: Sequence[types_pb2.Member]) -> list[str]:

@@ -9,7 +9,7 @@ from coord.api.v1 import types_pb2
 from coord.core.commands import Note, SetPause
 from coord.core.ids import GroupName
 from coord.core.planning.ranking import Report
-from coord.core.state import FailoverMode
+from coord.core.state import FailoverMode, Router
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from tests.support.server.one_node import join
@@ -40,6 +40,16 @@ def test_a_group_in_one_zone_has_a_warning(node: Any) -> None:
     join(node, "a", zone="z1")
     join(node, "b", zone="z1")
     assert warnings(node) == ["all eligible members are in zone z1: its loss takes the group down"]
+
+
+def test_a_member_without_an_address_has_a_warning_if_the_group_has_a_router(node):
+    node.create("g")
+    join(node, "a", address="")
+    join(node, "b", address="10.0.0.2:80")
+    assert warnings(node) == []
+    node.state.groups["g"] = replace(node.state.groups["g"], routers=(Router(id="r"),))
+    [warning] = warnings(node)
+    assert warning.startswith("a has no address, so routers cannot send requests to it")
 
 
 def test_an_empty_group_has_no_primary_yet(node: Any) -> None:
