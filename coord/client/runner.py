@@ -351,6 +351,7 @@ class SessionRunner:
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
         message.reports_serving = action.session != self._reporting_session
         message.not_serving = self.serving.why_not(message.detail)
+        message.detail = self.serving.qualify(message.detail)
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 

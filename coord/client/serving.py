@@ -11,6 +11,7 @@ from coord.interfaces import Clock
 PRESUMED_MS = 10_000
 """An `on_promote` may do the work itself, and never return. One that runs this long is presumed to
 do so, unless `run_while_primary` is waiting for it or the group sets `serve_timeout`."""
+PRESUMED = "presumed to serve, although on_promote has not returned"
 
 
 class ServingReporter:
@@ -26,6 +27,8 @@ class ServingReporter:
         """Slot -> term, for the tracker in the next step of the event loop."""
         self._timers: dict[int, asyncio.TimerHandle] = {}
         """By slot, while its `on_promote` runs."""
+        self._presumed: set[int] = set()
+        """The slots that count as serving while their `on_promote` still runs."""
         self._work: Counter[int] = Counter()
         self.start_is_limited = False
 
@@ -47,17 +50,17 @@ class ServingReporter:
 
     def started(self, slot: int, term: int) -> None:
         """Slots that start in one step of the event loop share a heartbeat."""
-        self._cancel_timer(slot)
+        self._stop_waiting(slot)
         if not self._started:
             asyncio.get_running_loop().call_soon(self._flush)
         self._started[slot] = term
 
     def demoted(self, slot: int) -> None:
-        self._cancel_timer(slot)
+        self._stop_waiting(slot)
 
     def close(self) -> None:
         for slot in list(self._timers):
-            self._cancel_timer(slot)
+            self._stop_waiting(slot)
 
     def why_not(self, detail: str) -> str:
         """For `Beat.not_serving`. `detail` is that of the member's health."""
@@ -70,13 +73,19 @@ class ServingReporter:
             return "on_promote has not returned yet"
         return tracker.why_waiting()
 
+    def qualify(self, detail: str) -> str:
+        """For `Beat.detail`, which status shows as a warning if the member owns a slot."""
+        return "; ".join(filter(None, (detail, PRESUMED))) if self._presumed else detail
+
     def _presume(self, slot: int, term: int) -> None:
         if self._work[slot] or self.start_is_limited:
             self.promoted(slot, term)
         else:
             self.started(slot, term)
+            self._presumed.add(slot)
 
-    def _cancel_timer(self, slot: int) -> None:
+    def _stop_waiting(self, slot: int) -> None:
+        self._presumed.discard(slot)
         if (timer := self._timers.pop(slot, None)) is not None:
             timer.cancel()
 

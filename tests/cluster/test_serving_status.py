@@ -139,3 +139,24 @@ async def test_with_serve_timeout_a_hung_on_promote_loses_the_slot(tmp_path, mon
         async with coord.Member("g", "b", endpoints=cluster.endpoints) as standby:
             await eventually(standby.is_primary)
             assert not hung.is_primary()
+
+
+async def test_a_group_is_not_ok_while_its_primary_is_only_presumed_to_serve(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    ready, gate = asyncio.Event(), asyncio.Event()
+    ready.set()
+    async with (
+        LocalCluster(tmp_path, nodes=1, settings='[[group]]\nname = "g"\n') as cluster,
+        coord.Member("g", "a", endpoints=cluster.endpoints, on_promote=lambda _: gate.wait()),
+    ):
+        [node] = cluster.running
+        await until_state(node, "serving")
+
+        async def is_shown(condition, summary):
+            group = await group_of(node)
+            return group["condition"] == condition and group["summary"].startswith(summary)
+
+        async with gated_member(cluster, "b", ready):
+            await eventually(lambda: is_shown("warning", "a: presumed to serve"))
+            gate.set()
+            await eventually(lambda: is_shown("ok", "ok"))
