@@ -34,6 +34,14 @@ pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
+PARTS = {
+    "programs": r"nightly-job|psql|backup (save|restore|inspect)"
+    r"|coordctl (certs|fence|lock|router)",
+    "removals": r"--now|drill run.*crash|end-wait|transfer-leader|member remove"
+    r"|group (create|delete)|node (add|remove|replace)",
+    "other": "",
+}
+"""Each part has a test of its own, because all together come near the time limit of a test."""
 MEMBER = """
 import sys, coord
 group, name, zone = sys.argv[1:]
@@ -49,6 +57,10 @@ def examples(command=cli):
     if isinstance(command, click.Group):
         for child in command.commands.values():
             yield from examples(child)
+
+
+def part_of(line):
+    return next(part for part, pattern in PARTS.items() if re.search(pattern, line))
 
 
 def invoke(line):
@@ -76,7 +88,13 @@ class ExampleCluster:
 
     def __init__(self, cluster, runner, cleanup):
         self.cluster, self.runner, self.cleanup = cluster, runner, cleanup
-        self.pending = list(dict.fromkeys(examples()))
+        self.pending = []
+
+    def prepare(self, part):
+        self.pending = [line for line in dict.fromkeys(examples()) if part_of(line) == part]
+        for number, zone in enumerate("abc", 1):
+            self.join("payments", f"gateway-{number}", zone)
+        self.reset()
 
     def take(self, pattern):
         taken = [line for line in self.pending if re.search(pattern, line)]
@@ -164,7 +182,6 @@ def check_files(testbed):
         if "retire" in line:
             run("coordctl certs rotate")
         run(line)
-    Path(".config/fish/completions").mkdir(parents=True)
 
 
 def check_fences(testbed, dsn, redis_socket):
@@ -262,6 +279,14 @@ def check_nodes(testbed, lines):
         run(re.sub(r"10\.[\d.]+:\d+", lambda _: f"127.0.0.1:{next(ports)}", line))
 
 
+def check_remaining(testbed):
+    for line in testbed.take(""):
+        assert not re.search(r"\b10\.\d|\.example", line), "replace this host by a local one"
+        if re.search("over|drain|drill|member", line):
+            testbed.reset()
+        run(line)
+
+
 @pytest.fixture
 def postgres():
     with postgres_server() as connection_string:
@@ -274,38 +299,42 @@ def redis_client(tmp_path_factory):
         yield client
 
 
-def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):
-    for number, zone in enumerate("abc", 1):
-        testbed.join("payments", f"gateway-{number}", zone)
-    testbed.reset()
-    for line in testbed.take("config (diff|apply)"):  # Before other examples change the cluster.
-        run(line)
+def test_the_examples_with_files_and_other_programs_run(testbed, postgres, redis_client):
+    testbed.prepare("programs")
     check_roles(testbed)
     check_files(testbed)
     check_fences(testbed, postgres, redis_client.get_connection_kwargs()["path"])
-    check_watches(testbed)
-    check_leadership(testbed)
     check_locks(testbed)
-    check_overrides(testbed)
     check_routers(testbed)
-    crashes = testbed.take("--now|drill run.*crash")
-    removals = testbed.take("member remove") + testbed.take("group delete")
-    creations, nodes = testbed.take("group create"), testbed.take("node (add|remove|replace)")
-    schedules = testbed.take("drill schedule payments")  # Last, so that no drill disturbs the rest.
-    check_schedules(testbed)
-    for line in testbed.take(""):
-        assert not re.search(r"\b10\.\d|\.example", line), "replace this host by a local one"
-        if re.search("over|drain|drill|member", line):
-            testbed.reset()
+    check_remaining(testbed)
+
+
+def test_the_examples_that_end_or_remove_something_run(testbed):
+    testbed.prepare("removals")
+    check_leadership(testbed)
+    check_overrides(testbed)
+    check_crashes(testbed, testbed.take("--now|drill run.*crash"))
+    for line in testbed.take("member remove") + testbed.take("group delete"):
         run(line)
-    check_crashes(testbed, crashes)
-    for line in schedules + removals:
-        run(line)
-    for line in creations:
+    for line in testbed.take("group create"):
         wait_for(lambda: "payments" not in run("coordctl group list -o json"))
         run(line)
         run(f"coordctl group delete {line.split()[3]}")
-    check_nodes(testbed, nodes)
+    check_nodes(testbed, testbed.take("node (add|remove|replace)"))
+    assert testbed.pending == []
+
+
+def test_every_other_example_of_coordctl_runs(testbed):
+    testbed.prepare("other")
+    for line in testbed.take("config (diff|apply)"):  # Before other examples change the cluster.
+        run(line)
+    check_watches(testbed)
+    schedules = testbed.take("drill schedule payments")  # Last, so that no drill disturbs the rest.
+    check_schedules(testbed)
+    Path(".config/fish/completions").mkdir(parents=True)
+    check_remaining(testbed)
+    for line in schedules:
+        run(line)
 
 
 def test_every_example_of_coord_agent_runs(testbed):
