@@ -13,6 +13,7 @@ import pytest
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
+from tests.support import crashes  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
 FAST = "not slow and not needs"
@@ -24,6 +25,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    config.pluginmanager.register(crashes)
     if config.getoption("fast"):
         selected = config.option.markexpr
         config.option.markexpr = f"({selected}) and {FAST}" if selected else FAST

@@ -1,0 +1,45 @@
+"""The failure report of a test that ends its xdist worker shows where that happened."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+TESTS = """
+import faulthandler, os, pathlib, time
+
+def only_once(name):
+    first = not os.path.exists(name)
+    pathlib.Path(name).touch()
+    return first
+
+def test_that_hangs():
+    if only_once("hung"):
+        time.sleep(600)
+
+def test_that_crashes():
+    if only_once("crashed"):
+        faulthandler._sigsegv()
+"""
+
+
+def test_the_report_has_the_stacks_of_a_hang_and_of_a_crash(tmp_path):
+    (tmp_path / "test_ends.py").write_text(TESTS)
+    options = "-p xdist -p tests.support.crashes -n 1 --dist loadfile --basetemp temporary"
+    settings = "-o faulthandler_timeout=2 -o faulthandler_exit_on_timeout=true"
+    root = str(Path(__file__).parents[1])
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", *options.split(), *settings.split()],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": root, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+    )
+    report = done.stdout.partition("= FAILURES =")[2]
+    for text in ("Timeout (0:00:02)", "in test_that_hangs", "Segmentation", "in test_that_crashes"):
+        assert text in report, done.stdout + done.stderr
+    assert "pluggy" not in report
