@@ -41,7 +41,11 @@ async def test_a_failed_check_stops_nothing_until_the_pause_ends(agent_group, cl
 
         after = await eventually(reloaded)
         assert (after["pid"], after["serving"]) == (before["pid"], False)
-        assert "exit code 1" in after["trouble"]
+
+        async def says_why():
+            return "exit code 1" in (await agent.status()).get("trouble", "")
+
+        await eventually(says_why)
 
         assert "stopping the program" not in agent.log()
         await admin.Resume(admin_pb2.ResumeRequest(group=group.group))

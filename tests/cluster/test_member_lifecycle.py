@@ -43,7 +43,7 @@ async def test_a_member_whose_start_hangs_gives_its_slot_to_one_that_serves(clus
         await asyncio.Event().wait()
 
     async def shows(owner, state):
-        status = await cluster.status("n1")
+        status = await eventually(partial(cluster.status, "n1"))
         (slot,) = next(group.slots for group in status.groups if group.name == "hanging")
         return (slot.owner, slot.state) == (owner, state)
 
