@@ -101,8 +101,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except ConfigError as error:
         print(error.message, file=sys.stderr)
         return 2
-    # Exit normally on SIGTERM, so that the worker processes are terminated too.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     summary = Summary()
     logged_s = clock.engine_s()
     with suppress(KeyboardInterrupt):  # Print the summary after Ctrl-C too.
@@ -220,4 +218,6 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResu
 
 
 if __name__ == "__main__":
+    # Exit normally on SIGTERM, so that the worker processes are terminated too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     sys.exit(main())

@@ -1,6 +1,7 @@
 """Failsafe mode in the simulator. To run more: scripts/simulate --failsafe [--mutants]."""
 
 import json
+import signal
 from dataclasses import replace
 from itertools import count
 
@@ -16,7 +17,9 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_campaign_stops_at_a_number_of_faults_and_exercises_promises(capsys) -> None:
+    handler = signal.getsignal(signal.SIGTERM)
     assert program.main(["--failsafe", "--total-faults", "1500", "--json"]) == 0
+    assert signal.getsignal(signal.SIGTERM) is handler  # Or a SIGTERM would fail a later test.
     stats = json.loads(capsys.readouterr().out)
     assert 1500 <= stats["faults"] < 5000
     assert stats["faults_in_failsafe"] > stats["faults"] / 20
