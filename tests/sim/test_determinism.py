@@ -4,6 +4,7 @@ import hashlib
 import os
 import subprocess
 import sys
+from functools import cache
 
 import pytest
 
@@ -14,20 +15,24 @@ pytestmark = pytest.mark.slow
 SEED = "105"
 
 
-def trace_of(seed: str) -> list[str]:
+def beginning_of(seed: str) -> list[str]:
     lines: list[str] = []
-    Simulation(seed, trace=lines.append).run()
+    Simulation(seed, trace=lines.append).run(until_s=5)
     return lines
 
 
-def fingerprint(seed: str) -> str:
-    """A hash of the trace, every state digest and the number of events."""
+@cache
+def record_of(seed: str) -> list[str]:
+    """The trace, every state digest and the number of events."""
     lines: list[str] = []
     simulation = Simulation(seed, trace=lines.append)
     simulation.run()
     lines += [f"{index} {digest.hex()}" for index, digest in simulation.checker.digests.items()]
-    lines.append(str(simulation.world.events))
-    return hashlib.sha256("\n".join(lines).encode()).hexdigest()
+    return [*lines, str(simulation.world.events)]
+
+
+def fingerprint(seed: str) -> str:
+    return hashlib.sha256("\n".join(record_of(seed)).encode()).hexdigest()
 
 
 def test_a_run_does_not_depend_on_the_hash_seed() -> None:
@@ -46,11 +51,10 @@ def test_a_run_does_not_depend_on_the_hash_seed() -> None:
 
 
 def test_another_seed_gives_another_run() -> None:
-    assert trace_of("105") != trace_of("109")
+    assert beginning_of("105") != beginning_of("109")
 
 
 def test_a_shortened_run_is_a_prefix_of_the_full_run() -> None:
-    lines: list[str] = []
-    Simulation(SEED, trace=lines.append).run(until_s=5)
-    assert lines == trace_of(SEED)[: len(lines)]
+    lines = beginning_of(SEED)
+    assert lines == record_of(SEED)[: len(lines)]
     assert len(lines) > 10
