@@ -24,6 +24,7 @@ from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
 from coord.net.addresses import split_host_port
+from coord.system.imports import without_collection
 from coord.terminal import echo, fit, terminal_width
 
 if TYPE_CHECKING:
@@ -85,8 +86,9 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
 
 def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to import. `status` is polled often and must not load it.
-    from coord.agent.parent_client import wait_until_active
-    from coord.agent.runtime import load_modules, select_watchdog
+    with without_collection():
+        from coord.agent.parent_client import wait_until_active
+        from coord.agent.runtime import load_modules, select_watchdog
 
     try:
         agent_config = load(path, command)

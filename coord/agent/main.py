@@ -32,7 +32,10 @@ def main() -> None:
     end = arguments.index("--") if "--" in arguments else len(arguments)
     if CHANNEL not in os.environ and not set(ONE_OFF_ARGUMENTS) & set(arguments[:end]):
         _become_parent(arguments)
-    from coord.agent.cli import agent
+    from coord.system.imports import without_collection
+
+    with without_collection():
+        from coord.agent.cli import agent
 
     agent.main(arguments[:end], prog_name="coord-agent", obj=tuple(arguments[end + 1 :]))
 

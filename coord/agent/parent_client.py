@@ -33,6 +33,7 @@ def wait_until_active(*, watchdog: str, required: bool) -> Activation:
     """
     # Ctrl-C reaches every process of a terminal. Waiting ones should exit without a traceback.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    gc.unfreeze()  # The imports have left garbage.
     gc.collect()
     gc.freeze()
     channel = socket.socket(fileno=int(os.environ.pop(CHANNEL)))

@@ -1,32 +1,35 @@
 """Entry point and command tree of `coordctl`."""
 
-import click
+from coord.system.imports import without_collection
 
-from coord.cli.commands.agenda import agenda
-from coord.cli.commands.audit import audit
-from coord.cli.commands.backup import backup
-from coord.cli.commands.certs import certs
-from coord.cli.commands.completion import completion
-from coord.cli.commands.config import config
-from coord.cli.commands.drain import drain, undrain
-from coord.cli.commands.drill import drill
-from coord.cli.commands.explain import explain
-from coord.cli.commands.fence import fence
-from coord.cli.commands.group import group
-from coord.cli.commands.history import history
-from coord.cli.commands.lock import lock
-from coord.cli.commands.member import member
-from coord.cli.commands.node import node
-from coord.cli.commands.pause import pause, resume
-from coord.cli.commands.role import role
-from coord.cli.commands.router import router
-from coord.cli.commands.status import status
-from coord.cli.commands.switchover import failover, switchover
-from coord.cli.commands.token import token
-from coord.cli.commands.verify import verify
-from coord.cli.commands.watch import watch
-from coord.cli.options import RootCommand
-from coord.cli.output.pipes import adapt_streams
+with without_collection():
+    import click
+
+    from coord.cli.commands.agenda import agenda
+    from coord.cli.commands.audit import audit
+    from coord.cli.commands.backup import backup
+    from coord.cli.commands.certs import certs
+    from coord.cli.commands.completion import completion
+    from coord.cli.commands.config import config
+    from coord.cli.commands.drain import drain, undrain
+    from coord.cli.commands.drill import drill
+    from coord.cli.commands.explain import explain
+    from coord.cli.commands.fence import fence
+    from coord.cli.commands.group import group
+    from coord.cli.commands.history import history
+    from coord.cli.commands.lock import lock
+    from coord.cli.commands.member import member
+    from coord.cli.commands.node import node
+    from coord.cli.commands.pause import pause, resume
+    from coord.cli.commands.role import role
+    from coord.cli.commands.router import router
+    from coord.cli.commands.status import status
+    from coord.cli.commands.switchover import failover, switchover
+    from coord.cli.commands.token import token
+    from coord.cli.commands.verify import verify
+    from coord.cli.commands.watch import watch
+    from coord.cli.options import RootCommand
+    from coord.cli.output.pipes import adapt_streams
 
 SECTIONS = {
     "Inspect": (status, watch, history, explain, role, verify, audit),

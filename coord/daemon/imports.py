@@ -1,9 +1,10 @@
 """Shortens the imports, which take most of a node's start."""
 
-import gc
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+from coord.system.imports import without_collection
 
 CA_FILE_VARIABLE = "SSL_CERT_FILE"
 
@@ -15,12 +16,10 @@ def fast_imports() -> Iterator[None]:
     only the server."""
     ca_file = os.environ.get(CA_FILE_VARIABLE)
     os.environ[CA_FILE_VARIABLE] = os.devnull
-    gc.disable()
     try:
-        yield
+        with without_collection():
+            yield
     finally:
-        gc.freeze()
-        gc.enable()
         if ca_file is None:
             del os.environ[CA_FILE_VARIABLE]
         else:
