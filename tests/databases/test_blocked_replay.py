@@ -29,7 +29,7 @@ def lag_ms(host):
     return host.status().get("lag_ms") or 0
 
 
-@pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])
+@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
 def test_a_blocked_standby_holds_up_a_switchover_but_not_a_failover(make_cluster):
     cluster = make_cluster(synchronous="strict", lease="4s")
     a, b = cluster.a, cluster.b

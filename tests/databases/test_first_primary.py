@@ -38,7 +38,7 @@ def make_stopped_pair(primary, replica):
     primary.stop()
 
 
-@pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])
+@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
 def test_a_replica_and_an_empty_member_wait_for_the_existing_primary(cluster):
     empty, replica, primary = cluster.hosts
     make_stopped_pair(primary, replica)

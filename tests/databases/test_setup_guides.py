@@ -182,7 +182,7 @@ def assert_fits_the_unit(machines, machine):
             assert cluster.run(*user, "test", *test).returncode == 0, test
 
 
-@pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])
+@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
 def test_the_guide_works_on_the_installed_cluster(cluster):
     cluster.stop_coordinator()
     machines, hosts = Machines(cluster), (cluster.a, cluster.b)
