@@ -301,10 +301,10 @@ async def inject(
     args: argparse.Namespace,
 ) -> None:
     """Injects faults until the time is up, then waits for everything to recover."""
-    testbed, seed, end_s = campaign.testbed, args.seed, campaign.until_s
+    testbed, seed = campaign.testbed, args.seed
+    failsafe_s = (STRICT_FAILSAFE_SHARE if args.failsafe else FAILSAFE_SHARE) * args.minutes * 60
     if faults["failsafe"]:
-        share = STRICT_FAILSAFE_SHARE if args.failsafe else FAILSAFE_SHARE
-        campaign.until_s -= share * args.minutes * 60
+        campaign.until_s -= failsafe_s
     await asyncio.gather(
         inject_in_nodes(campaign, faults, args),
         campaign.inject_repeatedly(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
@@ -315,8 +315,9 @@ async def inject(
         campaign.bystanders_until_ns = await testbed.stop_bystanders()
         if not campaign.unrecovered:
             await testbed.wait_for_agents()
-        if faults["failsafe"] and not campaign.unrecovered and time.monotonic() < end_s:
-            campaign.until_s, rng = end_s, random.Random(f"{seed} failsafe")
+        if faults["failsafe"] and not campaign.unrecovered:
+            # Counted from now, or a slow recovery would leave a short run without this phase.
+            campaign.until_s, rng = time.monotonic() + failsafe_s, random.Random(f"{seed} failsafe")
             await campaign.inject_in_failsafe(groups, faults["failsafe"], rng)
         await testbed.stop_clients()
     except (CoordError, TimeoutError) as error:
