@@ -15,7 +15,7 @@ import coord
 from coord.client.witness import ask
 from coord.errors import Unavailable
 from tests.support.agent.lan import ENVIRONMENT, Lan
-from tests.support.processes import children
+from tests.support.processes import children, is_alive
 from tests.support.releases.recordings import RELEASES
 from tools.polling import wait_for
 
@@ -141,7 +141,8 @@ def test_a_primary_whose_interface_goes_down_says_why_and_gives_way(lan, hosts, 
     a.host.sh("ip link set v1 down")  # The cable is pulled.
     b.until(serving=True)
     assert "198.51.100.1" not in a.host.sh("ip address")
-    assert "the interface v0 is down" in a.until(role="none")["trouble"]
+    a.until(role="none")
+    wait_for(lambda: "the interface v0 is down" in a.status().get("trouble", ""))
     a.host.sh("ip link set v1 up")
     a.until(role="standby")
 
@@ -161,6 +162,15 @@ def test_a_reload_changes_the_address_of_the_setting_and_of_the_hooks(lan, hosts
     a.reload(hooks(OTHER, "sh -c '{}'"))
     a.reload(hooks(V4, "sh -c '{}'"))
     wait_for(lambda: a.held() == {OTHER})
+    a.host.stop_processes()
+    assert a.held() == set()
+
+
+def test_an_address_that_the_script_has_added_is_added_again(hosts, group):
+    a = Agent(hosts[0], group, hooks(V4))
+    a.until(serving=True)
+    a.host.sh(f"ip address del {V4} dev eth0")
+    wait_for(lambda: a.held() == {V4})
     a.host.stop_processes()
     assert a.held() == set()
 
@@ -233,7 +243,7 @@ def test_a_recorded_address_is_not_taken_for_the_hosts_own(hosts, group, tmp_pat
     (record,) = records.iterdir()
 
     record.rename(tmp_path / "hidden")
-    assert "is the only address of v0" in a.refused_reload(setting(ALONE, interface="v0"))
+    assert "is the first address of v0" in a.refused_reload(setting(ALONE, interface="v0"))
     (tmp_path / "hidden").rename(record)
 
     a.reload(setting(ALONE, interface="v0"))
@@ -249,6 +259,27 @@ def test_an_address_that_was_made_permanent_is_still_removed(hosts, group):
     a.host.sh(f"ip address replace {ALONE} dev v0")
     a.host.stop_processes()
     assert ALONE not in a.host.sh("ip address")
+
+
+@pytest.mark.parametrize("victim", ["agent", "parent"])
+def test_the_hosts_own_address_survives_a_crash_of_the_primary(hosts, group, tmp_path, victim):
+    host, demoted = hosts[0], tmp_path / "demoted"
+    host.sh(EMPTY_INTERFACE)
+    settings = setting(ALONE, interface="v0") + f'[hooks]\non_demote = "touch {demoted}"\n'
+    a = Agent(host, group, settings)
+    agent = a.until(serving=True)["agent"]
+    # With its own address from the start, the member would be primary for too short a time.
+    os.kill(agent, signal.SIGSTOP)
+    renewals = [pid for pid in children(agent) if Path(f"/proc/{pid}/comm").read_text() == "ip\n"]
+    wait_for(lambda: not any(map(is_alive, renewals)))
+    host.sh(f"ip address del {ALONE} dev v0; ip address add {ALONE} dev v0")
+    if victim == "parent":
+        a.process.kill()
+    with suppress(ProcessLookupError):
+        os.kill(agent, signal.SIGKILL)
+    wait_for(demoted.exists)
+    host.stop_processes()
+    assert ALONE in host.sh("ip address show dev v0 permanent")
 
 
 def test_a_reload_to_an_unusable_setting_is_refused(hosts, group, monkeypatch):
@@ -302,10 +333,14 @@ def test_the_kernel_removes_the_address_if_every_process_is_killed(hosts, group)
 def test_check_examines_the_interface(hosts):
     host, config = hosts[0], hosts[0].folder / "agent.toml"
     (own,) = (one for one in host.addresses() if one.startswith("192.0.2."))
+    (own_v6,) = (one for one in host.addresses() if one.startswith("fd00:"))
+    host.sh(f"ip address add {ALONE} dev eth0")
+    host.sh(f"ip address add {V4} dev eth0; ip address add {V6} dev eth0 nodad")  # Left over.
     for settings, code, text in (
         (setting(V4, V6), 0, "is valid"),
         (setting(V4, interface="eth9"), 2, "there is no interface eth9"),
-        (setting(own), 2, "is the only address of eth0"),
+        (setting(own), 2, "is the first address of eth0"),
+        (setting(own_v6), 2, "is the first address of eth0"),
     ):
         config.write_text(f'[member]\ngroup = "g"\nid = "a"\n{settings}')
         arguments = ("--config", config, "check", "--", "true")

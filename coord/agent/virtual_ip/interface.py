@@ -53,6 +53,7 @@ class Interface:
     has_neighbours: bool
     """It uses ARP and neighbour discovery."""
     addresses: tuple[Assigned, ...]
+    """Within a network, the oldest comes first."""
     claimed: bool
     """An agent or its hook is known to have put the virtual IP here."""
 
@@ -72,7 +73,7 @@ class Interface:
                 leased=_is_leased(entry),
                 usable=not (entry.get("tentative") or entry.get("dadfailed")),
             )
-            for entry in link["addr_info"]
+            for entry in _oldest_first(link["addr_info"])
             if "local" in entry and entry["scope"] != "link"
         )
         ethernet_address = link["address"] if link.get("link_type") == "ether" else ""
@@ -89,11 +90,15 @@ class Interface:
 
     @property
     def is_host_address(self) -> bool:
-        """Whether the virtual IP seems to be the host's own address, which must not be removed."""
-        address = self.virtual.address
-        others = (one.address for one in self.addresses if one.address.ip != address.ip)
-        is_alone = not any(other.version <= address.version for other in others)
-        return is_alone and not self.claimed and any(not one.leased for one in self.assigned)
+        """Whether the virtual IP may be the host's own address, which must not be removed.
+
+        One that no agent has added is a leftover only if the host has an older address in the same
+        network, at which it stays reachable.
+        """
+        ip = self.virtual.address.ip
+        own = (one.address for one in self.addresses if not one.leased)
+        oldest = next((address.ip for address in own if ip in address.network), None)
+        return oldest == ip and not self.claimed
 
     @property
     def shares_prefix(self) -> bool:
@@ -101,6 +106,12 @@ class Interface:
         address = self.virtual.address
         own = (one.address.ip for one in self.addresses if not one.leased)
         return any(ip != address.ip and ip in address.network for ip in own)
+
+
+def _oldest_first(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The kernel appends a new IPv4 address to its list, but prepends an IPv6 address."""
+    ipv4 = [entry for entry in entries if entry.get("family") == "inet"]
+    return ipv4 + [entry for entry in reversed(entries) if entry not in ipv4]
 
 
 def _is_leased(entry: dict[str, Any]) -> bool:
@@ -116,9 +127,9 @@ def why_unusable(virtual: VirtualIp, interface: Interface | None) -> str:
         return f"there is no interface {name} for {virtual.address}; `ip link` lists them"
     if interface.is_host_address:
         return (
-            f"{virtual.address.ip} is the only address of {name}, so it is taken for the host's "
-            f"own; choose an unused one, or remove it with `ip address del`. If a hook has added "
-            f"it, restart the agent instead of reloading it"
+            f"{virtual.address.ip} is the first address of {name} in its network, so it is taken "
+            f"for the host's own; choose an unused one, or remove it with `ip address del`. If a "
+            f"hook has added it, restart the agent instead of reloading it"
         )
     if not interface.up:
         return f"the interface {name} is down"
@@ -170,7 +181,7 @@ async def add(interface: Interface, lifetime_s: int) -> None:
 async def remove(virtual: VirtualIp) -> None:
     """Succeeds if the address is already gone. Raises Unavailable."""
     try:
-        await run(*removal_command(virtual))
+        await run(*_command("del", virtual))
     except Unavailable:
         interface = await Interface.read(virtual)
         if interface and any(one.address == virtual.address for one in interface.assigned):
@@ -181,7 +192,11 @@ async def remove(virtual: VirtualIp) -> None:
 
 
 def removal_command(virtual: VirtualIp) -> tuple[str, ...]:
-    return _command("del", virtual)
+    """Removes the virtual IP only if an agent has added it (see `_is_leased`)."""
+    ip = virtual.address.ip
+    marks = ("dynamic", "deprecated", *(["nodad"] if ip.version == 6 else []))
+    program = find_program("ip") or "ip"
+    return (program, "address", "flush", "dev", virtual.interface, "to", str(ip), *marks)
 
 
 def protect_secondaries(virtual: VirtualIp) -> None:

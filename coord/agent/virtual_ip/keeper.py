@@ -18,7 +18,7 @@ from coord.agent.supervisor import Supervisor
 from coord.agent.virtual_ip import interface as host
 from coord.agent.virtual_ip.announce import announce
 from coord.agent.virtual_ip.interface import Interface
-from coord.agent.virtual_ip.plan import AddressPlan, Command, moves_address
+from coord.agent.virtual_ip.plan import AddressPlan, Command, moves_address, undoing
 from coord.errors import Unavailable
 from coord.interfaces import Clock
 from coord.system.fatal_errors import mark_essential
@@ -63,11 +63,11 @@ class AddressKeeper:
         self._cleared: set[VirtualIp] = set()
         """Known not to be here on this member's behalf."""
         self._claimed: set[VirtualIp] = set()
-        """May be here on this member's behalf, so never taken for the host's own."""
+        """Added by this agent, so never taken for the host's own."""
+        self._hooked: Grant | None = None
+        """The grant under which the address of `AddressPlan.hooked` has been seen here."""
 
     def start(self) -> None:
-        if self._supervisor.active_grant is not None:  # From the previous agent.
-            self._claimed = {*self._plan.configured, *self._plan.former}
         if not self._plan.is_empty:
             self._task = asyncio.create_task(self._run())
             mark_essential(self._task)
@@ -113,7 +113,8 @@ class AddressKeeper:
         for virtual in list(plan.former):
             await self._drop(virtual, await self._read(virtual))
             plan.former.remove(virtual)
-        await self._run_changed_hooks(grant)
+        await self._watch_hooked(grant)
+        await self._run_due_hooks(grant)
         faults = [host.missing_capabilities()] if plan.configured else []
         for virtual in plan.configured:
             interface = await self._read(virtual)
@@ -168,22 +169,41 @@ class AddressKeeper:
         if task := self._announcing.pop(virtual, None):
             task.cancel()
 
-    async def _run_changed_hooks(self, grant: Grant | None) -> None:
+    async def _watch_hooked(self, grant: Grant | None) -> None:
+        """Makes on_promote run again if its address has disappeared. An address that was never
+        here is ignored: the hook may add it in another network namespace."""
+        if grant is None or (virtual := self._plan.hooked) is None:
+            return
+        interface = await Interface.read(virtual)
+        if interface is not None and interface.assigned:
+            self._hooked = grant
+        elif self._hooked == grant and self._may_promote(grant):
+            log.warning("adding %s again: something has removed it", virtual)
+            self._plan.promote_again = True
+
+    def _may_promote(self, grant: Grant | None) -> bool:
+        supervisor = self._supervisor
+        return grant is not None and supervisor.keeps_grant and supervisor.holds(self._now(), grant)
+
+    async def _run_due_hooks(self, grant: Grant | None) -> None:
         """See `plan`."""
         plan = self._plan
         for hook in list(plan.former_hooks):
             if moves_address(hook) or (grant is None and not self._supervisor.keeps_grant):
                 if failure := await self._run_hook(hook, demoting=True):
-                    log.error("the on_demote from before the reload failed: %s", failure)
+                    log.error("%s failed: %s", shlex.join(hook), failure)
                 plan.former_hooks.remove(hook)
-        is_due = plan.promote_again and grant is not None
-        if is_due and (failure := await self._run_hook(plan.hooks.on_promote, demoting=False)):
-            raise Unavailable(f"on_promote failed: {failure}")
+        if plan.promote_again and self._may_promote(grant):
+            failure = await self._run_hook(plan.hooks.on_promote, demoting=False)
+            if not self._may_promote(grant):  # on_demote may have finished first.
+                plan.former_hooks.append(undoing(plan.hooks.on_promote))
+            elif failure:
+                raise Unavailable(f"on_promote failed: {failure}")
         plan.promote_again = False
 
     async def _run_hook(self, hook: Command, *, demoting: bool) -> str:
         """Returns why it failed, or an empty string."""
-        log.info("the hooks have changed: running %s", shlex.join(hook))
+        log.info("running %s", shlex.join(hook))
         spared = demoting and not self._supervisor.keeps_grant
         try:
             async with asyncio.timeout(self._plan.hooks.timeout_ms / 1000):

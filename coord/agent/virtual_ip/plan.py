@@ -2,10 +2,12 @@
 
 Hooks can add addresses, too. If a reload changes both hooks, the new on_demote may not undo what
 the old on_promote did. So the old on_demote is kept, and also runs at the next demotion. The script
-`virtual-ip` does nothing but move an address, so its old and new hooks run at once.
+`virtual-ip` does nothing but move an address, so its old and new hooks run at once. It also
+runs again if its address disappears.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_interface
 from pathlib import PurePath
@@ -28,7 +30,7 @@ class AddressPlan:
     former_hooks: list[Command] = field(default_factory=list)
     """Replaced on_demote hooks that have yet to run."""
     promote_again: bool = False
-    """on_promote adds an address, and has changed since it ran."""
+    """on_promote adds an address, and has changed since it ran, or the address is gone."""
 
     @classmethod
     def after(
@@ -67,10 +69,25 @@ class AddressPlan:
         }
 
     @property
+    def hooked(self) -> VirtualIp | None:
+        """The address that on_promote adds, if that is the script `virtual-ip`."""
+        hook = self.hooks.on_promote
+        if moves_address(hook) and hook[-3] == "add":
+            with suppress(ValueError):
+                return VirtualIp(ip_interface(hook[-2]), hook[-1])
+        return None
+
+    @property
     def is_empty(self) -> bool:
-        return not (self.configured or self.former or self.former_hooks or self.promote_again)
+        addresses = self.configured or self.former or self.hooked
+        return not (addresses or self.former_hooks or self.promote_again)
 
 
 def moves_address(hook: Command) -> bool:
     """Whether the hook is `virtual-ip add|del ADDRESS DEVICE`, perhaps behind `sudo` or a shell."""
     return len(hook) >= 4 and PurePath(hook[-4]).name == SCRIPT and hook[-3] in ("add", "del")
+
+
+def undoing(hook: Command) -> Command:
+    """For a hook that `moves_address`: the one that removes that address."""
+    return (*hook[:-3], "del", *hook[-2:])
