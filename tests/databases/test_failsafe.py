@@ -142,6 +142,19 @@ def test_commits_wait_for_a_synchronous_standby_until_it_has_restarted(make_clus
     assert servers([primary]) == before
 
 
+@pytest.mark.databases(matrix=["mariadb"])
+def test_replication_that_has_failed_is_retried_during_an_outage(make_cluster):
+    cluster, hosts = start(make_cluster, 2, "on")
+    primary, standby = hosts
+    begin_outage(cluster, hosts)
+    standby.sql("SET sql_log_bin = 0", "RENAME TABLE shop.t TO shop.away")
+    primary.insert()
+    wait_for(lambda: status(standby)["replication"] == "stopped")
+    standby.sql("SET sql_log_bin = 0", "RENAME TABLE shop.away TO shop.t")
+    wait_for(lambda: standby.count() == 1, timeout=20)
+    check_service(*hosts)
+
+
 @EVERY
 def test_a_primary_stops_when_a_standby_is_lost_as_well(make_cluster):
     cluster, hosts = start(make_cluster, 3, "on")

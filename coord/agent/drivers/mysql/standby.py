@@ -67,7 +67,7 @@ class StandbyMonitor:
         self._answered_ms: NodeMs | None = None
         """When a node last answered."""
         self._changing = asyncio.Lock()
-        """Held while replication is started or stopped."""
+        """Held while replication is started or stopped, from the read that the change rests on."""
 
     async def run(self) -> None:
         self._joining_until = self._context.now() + JOIN_MS
@@ -139,7 +139,8 @@ class StandbyMonitor:
             context.restart("its copy of the data is incomplete")
             return
         try:
-            own = await self._read()
+            async with self._changing:
+                own, term = await self._read(), self._term
             group_state = await context.group_record.read()
         except Unavailable:
             if not context.group_record.failsafe.enabled:
@@ -157,8 +158,9 @@ class StandbyMonitor:
             if no_tls and own.replica and own.replica.receiving:
                 # MariaDB's replication thread falls back to plaintext.
                 log.error("stopping replication: %s", error.message)
-                self._term = 0
-                await self._control.execute("STOP REPLICA IO_THREAD")
+                async with self._changing:
+                    self._term = 0
+                    await self._control.execute("STOP REPLICA IO_THREAD")
         history = own.history or own.applied
         if source is None:
             self._lag = None
@@ -176,7 +178,8 @@ class StandbyMonitor:
         decision = self._compare(own, source, group_state)
         if decision.action is PromotionStep.FOLLOW:
             async with self._changing:
-                await self._follow(own, source, group_state)
+                if self._term == term:  # Otherwise `_check_last_primary` has outdated `own`.
+                    await self._follow(own, source, group_state)
         elif decision.action is PromotionStep.WAIT:
             context.set_objection(decision.reason)
         else:
@@ -206,22 +209,32 @@ class StandbyMonitor:
             return
         self._compare_progress(own, source)
         # Anything but reconnecting to the same primary in the same term needs the group's record.
-        same = own.replica is not None and own.replica.source == primary.address
-        if same and failsafe.promised and not self._term and not context.server.marked(EMPTY):
+        if own.replica is None or own.replica.source != primary.address:
+            return
+        stopped = not self._term or own.replica.failure or self._retried
+        if stopped and failsafe.promised and not context.server.marked(EMPTY):
             async with self._changing:
-                group_state = GroupState(context.server.name(), promotable)
-                follows = self._compare(own, source, group_state).action is PromotionStep.FOLLOW
-                if follows and not self._term and not self._is_answered():
-                    self._source = source
-                    context.set_objection(self._defect(own))
-                    await self._follow(own, source, group_state)
+                await self._resume(source, GroupState(context.server.name(), promotable))
+
+    async def _resume(self, source: Source, group_state: GroupState) -> None:
+        """Without nodes, start replication, or retry it if it has failed."""
+        own = await self._read()
+        # The standby first: a primary that was read earlier might seem to lack its last commits.
+        source = source._replace(state=await self._control.read(source.address))
+        if self._term not in (0, source.term) or self._is_answered():
+            return
+        if self._compare(own, source, group_state).action is PromotionStep.FOLLOW:
+            self._source = source
+            self._context.set_objection(self._defect(own))
+            await self._follow(own, source, group_state)
 
     def _is_answered(self) -> bool:
         at_ms = self._answered_ms
         return at_ms is not None and self._context.now() - at_ms < UNANSWERED_MS
 
     async def _read(self) -> ServerState:
-        """After a restart, apply the relay log: a successor can fetch only what is applied."""
+        """After a restart, apply the relay log: a successor can fetch only what is applied. That
+        stops replication, and must precede its start. Call it with `_changing` held."""
         own = await self._control.read()
         if own.replica and not own.replica.delayed and (not self._recovered or own.history is None):
             try:
