@@ -1,8 +1,13 @@
 """What agents and nodes report about real servers, with and without a coordinator."""
 
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from tools.harness.databases import LOOPBACK, http_status, wait_for
+from tools.harness.servers import GROUP
 
 pytestmark = pytest.mark.slow
 
@@ -16,6 +21,10 @@ def bootstrap(cluster):
 
 def passes(host, path):
     return http_status(host.tables["http"]["listen"], path) == 200
+
+
+def cluster_status(cluster):
+    return cluster.coordctl("status", "-o", "json").stdout
 
 
 @pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
@@ -49,6 +58,66 @@ def test_a_standby_is_in_service_across_a_reload_and_until_replication_stops(clu
     status = b.status()
     assert status["role"] == "none"
     assert status["trouble"]
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_a_database_whose_check_fails_during_a_pause_is_reported_and_not_stopped(cluster):
+    a, b = bootstrap(cluster)
+    pids = [host.status()["pid"] for host in (a, b)]
+    assert cluster.coordctl("pause", GROUP).returncode == 0
+    wait_for(lambda: all("the group is paused" in host.log() for host in (a, b)))
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        failure = f"check '{cluster.database}' failed"
+        for host in (a, b):
+            wait_for(lambda host=host: failure in host.status()["trouble"], timeout=40)
+        wait_for(lambda: failure in cluster_status(cluster))
+        assert not passes(a, "/primary")
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+    wait_for(lambda: passes(a, "/primary") and passes(b, "/replica"))
+    assert [host.status()["pid"] for host in (a, b)] == pids
+
+
+def expect_a_stall(cluster, end_stall, *settings):
+    """A commit waits, and the primary says so, until `end_stall` is called."""
+    a = cluster.a
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            commit = pool.submit(a.sql, *settings, "INSERT INTO shop.t VALUES (1)")
+            wait_for(lambda: not passes(a, "/primary"), "it does not serve", timeout=20)
+            assert "does not acknowledge" in a.status()["trouble"]
+            wait_for(lambda: "does not acknowledge" in cluster_status(cluster))
+            assert not commit.done()
+        finally:
+            end_stall()
+    commit.result()
+    wait_for(lambda: passes(a, "/primary"), "it serves again")
+
+
+@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
+def test_a_primary_does_not_serve_while_its_standby_is_connected_but_stalled(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    if cluster.database == "postgres":
+        cluster.a.options = ["wal_sender_timeout=60s"]
+    _, b = bootstrap(cluster)
+    if cluster.database == "postgres":
+        pid = b.value("SELECT pid FROM pg_stat_wal_receiver")
+    else:
+        pid = b.status()["pid"]
+    os.kill(pid, signal.SIGSTOP)
+    expect_a_stall(cluster, lambda: os.kill(pid, signal.SIGCONT))
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_primary_does_not_serve_while_its_commits_wait_for_a_paused_replay(cluster):
+    _, b = bootstrap(cluster)
+    b.sql("SELECT pg_wal_replay_pause()")
+    wait_for(lambda: b.value("SELECT pg_get_wal_replay_pause_state()") == "paused")
+    setting = "SET synchronous_commit = remote_apply"
+    expect_a_stall(cluster, lambda: b.sql("SELECT pg_wal_replay_resume()"), setting)
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])

@@ -26,6 +26,7 @@ from coord.agent.drivers.settings import (
     NO_SYNCHRONOUS_STANDBY,
     SynchronousMode,
 )
+from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -51,6 +52,7 @@ class PrimaryMonitor:
         """The standbys in the coordinator's record. None: the last write has no known outcome."""
         self._peers: dict[str, str] = {}
         self._probes: dict[str, asyncio.Task[ServerState | None]] = {}
+        self._stalls = StallTimer()
         self._confirmed = History()
         """The previous cycle's position, which is on disk by the time it is recorded."""
 
@@ -223,7 +225,8 @@ class PrimaryMonitor:
 
     def _report_commits(self, own: ServerState) -> None:
         """Any one standby can acknowledge. With `on`, only a node can end the wait for the last."""
-        reason = ""
+        waits = [own.acknowledged] if own.waiting else []
+        reason = STANDBY_STALLED if self._stalls.update(self._context.now(), waits) else ""
         if not own.clients and self._synchronous_mode == SynchronousMode.STRICT:
             reason = NO_SYNCHRONOUS_STANDBY
         elif not own.clients and own.semisync and self._context.group_record.failsafe.offline:

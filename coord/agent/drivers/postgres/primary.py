@@ -11,6 +11,7 @@ from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import slots, verify
 from coord.agent.drivers.postgres.binaries import data_version
+from coord.agent.drivers.postgres.commit_waits import read_waits
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import SqlSession
@@ -21,6 +22,7 @@ from coord.agent.drivers.settings import (
     NO_SYNCHRONOUS_STANDBY,
     SynchronousMode,
 )
+from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 from coord.interfaces import NodeMs
@@ -57,6 +59,8 @@ class PrimaryMonitor(Monitor):
         self._sessions.append(self._session)
         self._settings = verify.SettingsReader(context.server, self._session)
         self._accepts_writes = False
+        self._stalls = StallTimer()
+        self._stalled = False
         self._fast_until_ms = NodeMs(0)
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
@@ -154,6 +158,8 @@ class PrimaryMonitor(Monitor):
         # "potential": another connection with a listed name acknowledges in its place.
         sync.bypassed([names[name] for name, _, mode in found if mode == "potential"])
         connected = [name for name, _, _ in found]
+        waits = await read_waits(self._session)
+        self._stalled = self._stalls.update(self._context.clock.node_ms(), waits)
         self._report_commits(connected)  # The next steps may have to wait for the coordinator.
         await self._verify()
         try:
@@ -183,6 +189,8 @@ class PrimaryMonitor(Monitor):
             reason = NO_SYNCHRONOUS_STANDBY
         elif self._context.group_record.failsafe.offline and not all(present):
             reason = AWAITED_STANDBY_MISSING
+        elif self._stalled:
+            reason = STANDBY_STALLED
         self._context.set_not_serving(reason)
         return bool(reason)
 

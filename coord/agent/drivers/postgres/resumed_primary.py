@@ -1,11 +1,13 @@
 """Reports on a primary that this agent has taken over, until it can read the group's record."""
 
 from coord.agent.drivers.postgres import verify
+from coord.agent.drivers.postgres.commit_waits import read_waits
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.primary import STANDBYS
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_state
 from coord.agent.drivers.settings import AWAITED_STANDBY_MISSING
+from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 
@@ -18,6 +20,7 @@ class ResumedPrimary(Monitor):
         self._context = context
         self._session = SqlSession(context.server)
         self._sessions.append(self._session)
+        self._stalls = StallTimer()
 
     def start(self) -> None:
         self._repeat("check the primary", self._report)
@@ -26,7 +29,11 @@ class ResumedPrimary(Monitor):
         state = await read_state(self._session)
         settings = await verify.read_settings(self._session)
         missing = settings.awaited - {name for name, *_ in await self._session.query(STANDBYS)}
-        self._context.set_not_serving(AWAITED_STANDBY_MISSING if missing else "")
+        waits = await read_waits(self._session)
+        reason = (
+            STANDBY_STALLED if self._stalls.update(self._context.clock.node_ms(), waits) else ""
+        )
+        self._context.set_not_serving(AWAITED_STANDBY_MISSING if missing else reason)
         self.progress = state.applied_lsn
         self.replication = Replication(
             state=ReplicationState.PRIMARY,

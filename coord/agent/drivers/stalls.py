@@ -1,0 +1,26 @@
+"""Notices commits that wait for a standby which is connected but does not answer. No I/O."""
+
+from collections.abc import Hashable, Iterable
+from typing import Final
+
+from coord.interfaces import NodeMs
+
+STALL_MS: Final = 3000
+"""Longer than a primary under `on` takes to continue without such a standby."""
+STANDBY_STALLED: Final = (
+    "commits wait for a standby that is connected but does not acknowledge them; check the "
+    "standbys' servers, disks and network"
+)
+
+
+class StallTimer:
+    """Measures the age of a primary's oldest wait, by comparing samples."""
+
+    def __init__(self) -> None:
+        self._since_ms: dict[Hashable, NodeMs] = {}
+
+    def update(self, now: NodeMs, waits: Iterable[Hashable]) -> bool:
+        """`waits` has a value for each present wait, which changes whenever that makes progress.
+        Returns whether one has made none for STALL_MS."""
+        self._since_ms = {wait: self._since_ms.get(wait, now) for wait in waits}
+        return any(now - since >= STALL_MS for since in self._since_ms.values())
