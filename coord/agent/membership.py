@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from coord.agent.actions import Apply, Grant
@@ -73,6 +73,8 @@ class GroupMembership:
         self._stopped = asyncio.Event()
         self._tasks = BackgroundTasks()
         self.join_error = ""
+        self.prepare_move: Callable[[], Awaitable[None]] | None = None
+        """Called before routers drain for a planned move. Set it before `listen`."""
         self.member = self._new_member(inherited, until_ms)
 
     async def join(
@@ -117,6 +119,7 @@ class GroupMembership:
         """Starts to handle updates and drills. Call after joining."""
         self.member.set_update_callback(self._handle_update)
         self.member.set_drill_handler(self._run_drill)
+        self.member._prepare_moves_with(self.prepare_move)
 
     async def drain_routers(self) -> None:
         await self.member._drain_routers()

@@ -66,6 +66,8 @@ class ProgramRunner:
             driver.check if isinstance(driver, DatabaseDriver) else None,
             awaited=supervisor.awaits,
         )
+        if isinstance(driver, DatabaseDriver):
+            membership.prepare_move = driver.prepare_move
 
     @property
     def pid(self) -> int | None:

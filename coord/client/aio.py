@@ -3,7 +3,7 @@
 import asyncio
 import os
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -418,6 +418,10 @@ class Member(MemberAliases):
     async def _drain_routers(self) -> None:
         """The first step of leaving. The agent takes it before it stops its program."""
         await self._require_runner().handover.drain(leaving=True)
+
+    def _prepare_moves_with(self, prepare: Callable[[], Awaitable[None]] | None) -> None:
+        """For the agent's databases: see `Handover.prepare`."""
+        self._require_runner().handover.prepare = prepare
 
     def _describe_process(self) -> str:
         return f"{socket.gethostname()} pid {os.getpid()}"

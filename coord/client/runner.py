@@ -205,6 +205,7 @@ class SessionRunner:
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
         self.serving.close()
+        self.handover.stop_preparing()
         self.callbacks.close()
         await self._failsafe.close()
         await self._streams.close()
@@ -403,7 +404,7 @@ class SessionRunner:
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
                 if roles.session_id == tracker.session:
-                    self.handover.drain_timeout_ms = _ms(roles.drain_timeout)
+                    self.handover.follow_roles(roles)
                     self.serving.start_is_limited = roles.HasField("serve_timeout")
                 owned = {entry.slot: entry.term for entry in roles.owned}
                 view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None

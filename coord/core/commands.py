@@ -442,6 +442,16 @@ class EndRouterWait:
     """The successor reports itself failed: the request is withdrawn instead."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndPreparation:
+    """The release request with this log index lets its routers drain. From feature level 8."""
+
+    request_id: str = ""
+    group: GroupName
+    asked_index: LogIndex
+    at_ms: WallMs
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -470,4 +480,5 @@ Command: TypeAlias = (
     | EndWait
     | ReportRouter
     | EndRouterWait
+    | EndPreparation
 )

@@ -24,7 +24,7 @@ def slot_state(slot: Slot) -> SlotState:
         return SlotState.STARTING
     if slot.not_serving:
         return SlotState.FAILING
-    return SlotState.DRAINING if slot.release else SlotState.SERVING
+    return SlotState.DRAINING if slot.release and not slot.release.preparing else SlotState.SERVING
 
 
 def owner_serves(slot: Slot) -> bool:

@@ -97,6 +97,9 @@ class ReleaseRequest:
     routers: tuple[str, ...] = field(default=(), repr=False)
     """The routers that have yet to drain. The owner is asked only when there is none. From feature
     level 8."""
+    preparing: bool = field(default=False, repr=False)
+    """The routers do not drain yet, so that the owner can shorten its stop while it still gets
+    requests. Only while there are `routers`. From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

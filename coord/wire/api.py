@@ -225,7 +225,7 @@ def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any
     elif slot.term:
         fields["vacant_because"] = cause_to_proto(slot.vacant_cause)
         fields["vacant_since"] = _timestamp_fields(slot.vacant_since_ms)
-    if slot.release is not None:
+    if slot.release is not None and not slot.release.preparing:  # Routers drain when they see this.
         fields["moving_to"] = slot.release.to or "*"
         fields["moving_since"] = _timestamp_fields(slot.release.asked_at_ms)
     return fields

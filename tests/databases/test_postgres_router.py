@@ -90,6 +90,7 @@ class Callers:
 def test_callers_notice_no_switchover_crash_or_frozen_host(make_cluster):
     cluster = make_cluster(lease="4s")
     a, b = cluster.a, cluster.b
+    a.options = ["log_checkpoints=on"]
     cluster.bootstrap(a, b)
     a.sql(
         f"CREATE ROLE shop LOGIN PASSWORD '{PASSWORD}'",
@@ -115,8 +116,11 @@ def test_callers_notice_no_switchover_crash_or_frozen_host(make_cluster):
     with callers.running():
         callers.expect_no_failure()
 
+        logged = len(a.log())
         done = cluster.coordctl("switchover", GROUP, "--to", b.name)
         assert done.returncode == 0, done.stderr
+        # The demotion follows the drain. Callers must not be held for the first checkpoint.
+        assert "checkpoint complete" in a.log()[logged:].partition("on_demote")[0]
         callers.expect_no_failure()
         rejoin(a, b)
 

@@ -21,7 +21,7 @@ from coord.core.events import ReleaseAsked
 from coord.core.fsm.routers import ROUTERS_MAX
 from coord.core.planning import requests
 from coord.core.planning.ranking import FAILED, Report
-from coord.core.planning.routers import DRAIN_TIMEOUT_MS, LEASE_MS
+from coord.core.planning.routers import DRAIN_TIMEOUT_MS, LEASE_MS, PREPARE_TIMEOUT_MS
 from coord.core.serving import SlotState, slot_state
 from coord.core.state import SERVING_LEVEL, Cause, Router
 from coord.errors import CoordError
@@ -303,6 +303,65 @@ def test_a_move_from_an_owner_that_does_not_serve_waits_for_no_router(state):
     node.state.groups["g"] = replace(group, slots=(replace(node.slot, **state),))
     node.switch()
     assert len(node.asked) == 1
+
+
+# ---- the owner of a database prepares first ----
+
+
+def with_data(node, *, reports_serving=True):
+    state, owner = node.state, node.slot.owner
+    state.groups["g"] = replace(state.groups["g"], data="database")
+    state.sessions[owner] = replace(state.sessions[owner], reports_serving=reports_serving)
+    return node
+
+
+async def test_routers_see_a_move_only_when_the_owner_has_prepared(serving):
+    async with serving(with_data(Node("r1"))) as env:
+        node, term = env.node, env.node.slot.term
+        session = node.state.session_of("g", "a").id
+
+        async def beat(sequence, **fields):
+            """Whether the owner is asked to prepare, and what routers see."""
+            beat = {"session_id": session, "sequence": sequence}
+            answer = await env.members.Heartbeat(member_pb2.HeartbeatRequest(beat=beat, **fields))
+            slot = (await env.discovery.GetPrimary(discovery_pb2.GetPrimaryRequest(group="g"))).slot
+            return answer.roles.HasField("prepare_timeout"), slot.state, slot.moving_to
+
+        leaving = {"session_id": session, "term": term, "leaving": True}
+        prepared = {"session_id": session, "term": term, "prepared": True}
+        assert await beat(1, handover=prepared) == (False, "serving", "")
+        node.switch()
+        node.report("r1", drained_term=term)  # Left over from a move that was abandoned.
+        assert decode_state(encode_state(node.state)).groups == node.state.groups
+        assert await beat(2, handover=leaving) == (True, "serving", "")
+        assert await beat(3, handover=prepared) == (False, "draining", "b")
+        assert node.asked == []
+        node.report("r1", drained_term=term)
+        assert len(node.asked) == 1
+
+
+def test_a_preparation_is_bounded_and_costs_the_routers_none_of_their_time():
+    node = with_data(Node("r1"))
+    node.switch()
+    node.pass_with_routers(PREPARE_TIMEOUT_MS - 100)
+    assert slot_state(node.slot) is SlotState.SERVING
+    node.pass_with_routers(DRAIN_TIMEOUT_MS)
+    assert (slot_state(node.slot), node.asked) == (SlotState.DRAINING, [])
+    node.pass_with_routers(100)
+    assert len(node.asked) == 1
+
+
+def test_a_preparation_ends_when_the_last_router_leaves():
+    node = with_data(Node("r1"))
+    node.switch()
+    node.report("r1", leave=True)
+    assert (slot_state(node.slot), len(node.asked)) == (SlotState.DRAINING, 1)
+
+
+def test_an_older_owner_is_not_asked_to_prepare():
+    node = with_data(Node("r1"), reports_serving=False)
+    node.switch()
+    assert slot_state(node.slot) is SlotState.DRAINING
 
 
 # ---- moves that the owner begins ----

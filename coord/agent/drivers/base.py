@@ -123,6 +123,10 @@ class DatabaseDriver(Driver):
         again. None: unknown."""
         return None
 
+    async def prepare_move(self) -> None:
+        """Shortens the primary's shutdown, before routers hold callers for a planned move. The move
+        may still be abandoned. Cancelled when the nodes stop waiting, and must not raise."""
+
     def use_failsafe(self, failsafe: FailsafeState) -> None:
         """Called once, before any other method."""
 

@@ -197,7 +197,7 @@ class Waiting(_message.Message):
     def __init__(self) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout", "prepare_timeout")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
@@ -208,6 +208,7 @@ class Roles(_message.Message):
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     SERVE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    PREPARE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
@@ -218,7 +219,8 @@ class Roles(_message.Message):
     paused: bool
     drain_timeout: _duration_pb2.Duration
     serve_timeout: _duration_pb2.Duration
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    prepare_timeout: _duration_pb2.Duration
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepare_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")
@@ -233,14 +235,16 @@ class ReleaseRequested(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Handover(_message.Message):
-    __slots__ = ("session_id", "term", "leaving")
+    __slots__ = ("session_id", "term", "leaving", "prepared")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LEAVING_FIELD_NUMBER: _ClassVar[int]
+    PREPARED_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     term: int
     leaving: bool
-    def __init__(self, session_id: _Optional[bytes] = ..., term: _Optional[int] = ..., leaving: bool = ...) -> None: ...
+    prepared: bool
+    def __init__(self, session_id: _Optional[bytes] = ..., term: _Optional[int] = ..., leaving: bool = ..., prepared: bool = ...) -> None: ...
 
 class Released(_message.Message):
     __slots__ = ("session_id", "slot_terms", "stepping_down")

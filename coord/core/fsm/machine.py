@@ -30,6 +30,7 @@ from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
     EndFailsafeWait,
+    EndPreparation,
     EndQuiet,
     EndRouterWait,
     EndWait,
@@ -186,4 +187,5 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     Configure: configure.configure,
     ReportRouter: routers.report,
     EndRouterWait: routers.end_wait,
+    EndPreparation: routers.end_preparation,
 }

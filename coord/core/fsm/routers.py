@@ -1,14 +1,15 @@
 """Handlers for routers' registrations, and for their part in a planned move.
 
 A release request for slot 0 starts with the group's routers in `ReleaseRequest.routers`. Each is
-removed when it has drained or left. The owner is asked when none remains.
+removed when it has drained or left. The owner is asked when none remains. In a group with data,
+the request is `preparing` at first, and the routers learn of it only afterwards.
 
 The messages here are stored in the replicated state and cannot be reworded (see `coord.core.fsm`).
 """
 
 from dataclasses import replace
 
-from coord.core.commands import EndRouterWait, ReportRouter
+from coord.core.commands import EndPreparation, EndRouterWait, ReportRouter
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.fsm.transfers import is_eligible, notify_owner
 from coord.core.state import ROUTED_SLOT, Cause, Group, Outcome, ReleaseRequest, State
@@ -71,7 +72,23 @@ def is_renewal(group: Group, command: ReportRouter) -> bool:
 
 
 def _has_drained(group: Group, command: ReportRouter) -> bool:
-    return command.leave or command.drained_term == group.slots[ROUTED_SLOT].term
+    slot = group.slots[ROUTED_SLOT]
+    asked = slot.release is not None and not slot.release.preparing
+    return command.leave or (asked and command.drained_term == slot.term)
+
+
+def end_preparation(txn: Transaction, command: EndPreparation) -> Outcome:
+    """The request counts as made now: the drain gets its full time, and history does not count the
+    preparation, during which callers were served."""
+    group = txn.state.groups.get(command.group)
+    if group is None:
+        return Outcome()
+    txn.group_changed(group.name)  # Even without effect: the planner waits for its decision.
+    request = group.slots[ROUTED_SLOT].release
+    if request is not None and request.asked_index == command.asked_index and request.preparing:
+        request = replace(request, preparing=False, asked_index=txn.index, asked_at_ms=txn.at_ms)
+        _update_request(txn, group, request)
+    return Outcome()
 
 
 def end_wait(txn: Transaction, command: EndRouterWait) -> Outcome:
@@ -99,6 +116,8 @@ def end_wait(txn: Transaction, command: EndRouterWait) -> Outcome:
 def _update_request(txn: Transaction, group: Group, request: ReleaseRequest) -> None:
     """Stores the request. If no router remains, asks the owner or abandons the move."""
     slot = group.slots[ROUTED_SLOT]
+    if not request.routers:
+        request = replace(request, preparing=False)
     if not request.routers and has_lost_successor(txn.state, group):
         txn.put_slot(group.name, ROUTED_SLOT, replace(slot, release=None))
     elif request != slot.release:

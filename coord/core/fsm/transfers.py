@@ -301,6 +301,9 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
         if item.group in remaining:
             remaining[item.group] -= 1
         drains = item.slot == ROUTED_SLOT and owner_serves(slot)
+        routers = tuple(router.id for router in group.routers) if drains else ()
+        # Only a member with data has anything to prepare, and an older one would not answer.
+        prepares = bool(routers and group.data) and txn.state.sessions[slot.owner].reports_serving
         request = ReleaseRequest(
             to=item.to,
             cause=command.cause,
@@ -309,7 +312,8 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
             actor=command.actor,
             asked_index=txn.index,
             asked_at_ms=txn.at_ms,
-            routers=tuple(router.id for router in group.routers) if drains else (),
+            routers=routers,
+            preparing=prepares and not command.forced,
         )
         txn.put_slot(item.group, item.slot, replace(slot, release=request))
         if not request.routers:

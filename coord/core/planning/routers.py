@@ -4,7 +4,7 @@ Routers renew their registration with the leader alone, which writes nothing to 
 rule depends on these times.
 """
 
-from coord.core.commands import EndRouterWait, ReportRouter
+from coord.core.commands import EndPreparation, EndRouterWait, ReportRouter
 from coord.core.fsm.routers import has_lost_successor
 from coord.core.ids import GroupName, MonoMs
 from coord.core.planning.moves import Proposal
@@ -17,6 +17,8 @@ LEASE_MS = 6_000
 """A registration ends after this long without a report. A new leader starts it again."""
 DRAIN_TIMEOUT_MS = 5_000
 """The longest wait for routers. Those that have drained hold their callers for this long."""
+PREPARE_TIMEOUT_MS = 15_000
+"""The longest wait for the owner to prepare, before routers drain. No caller is held meanwhile."""
 
 Plan = tuple[list[Proposal], MonoMs | None]
 """What to propose now, and when to check the group again."""
@@ -57,7 +59,8 @@ def plan_wait(view: View, group: Group, since_ms: MonoMs) -> Plan:
     slot, now_ms = group.slots[ROUTED_SLOT], view.leases.now_ms
     assert slot.release is not None
     # The cluster's time covers the part of the wait under an earlier leader.
-    left_ms = DRAIN_TIMEOUT_MS - max(now_ms - since_ms, view.age_ms(slot.release.asked_at_ms))
+    limit_ms = PREPARE_TIMEOUT_MS if slot.release.preparing else DRAIN_TIMEOUT_MS
+    left_ms = limit_ms - max(now_ms - since_ms, view.age_ms(slot.release.asked_at_ms))
     waited_ms, abandon = 0, False
     target = view.state.session_of(group.name, slot.release.to)
     target_failed = (
@@ -69,6 +72,11 @@ def plan_wait(view: View, group: Group, since_ms: MonoMs) -> Plan:
         why = "the successor is gone"
     elif target_failed and not slot.release.forced:
         why, abandon = "the successor has failed", True
+    elif left_ms <= 0 and slot.release.preparing:
+        end = EndPreparation(
+            group=group.name, asked_index=slot.release.asked_index, at_ms=view.wall_ms
+        )
+        return [(end, f"{group.name}: the owner did not prepare within {limit_ms} ms")], None
     elif left_ms <= 0:
         why, waited_ms = f"{DRAIN_TIMEOUT_MS} ms have passed", DRAIN_TIMEOUT_MS
     else:

@@ -11,8 +11,8 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName, Handle, SlotIndex
-from coord.core.planning.routers import DRAIN_TIMEOUT_MS
-from coord.core.state import Group, Session, Slot, State
+from coord.core.planning.routers import DRAIN_TIMEOUT_MS, PREPARE_TIMEOUT_MS
+from coord.core.state import ROUTED_SLOT, Group, Session, Slot, State
 from coord.node.interface import Coordinator
 from coord.server.member import failsafe
 from coord.wire.api import duration_to_proto, slot_to_proto
@@ -51,6 +51,9 @@ class RoleEncoder:
                 message.serve_timeout.CopyFrom(duration_to_proto(limit_ms))
             if slots.group.routers:
                 message.drain_timeout.CopyFrom(duration_to_proto(DRAIN_TIMEOUT_MS))
+                routed = group_slots[ROUTED_SLOT]
+                if routed.owner == session.handle and routed.release and routed.release.preparing:
+                    message.prepare_timeout.CopyFrom(duration_to_proto(PREPARE_TIMEOUT_MS))
             if slots.group.failsafe is not None:
                 state = self._coordinator.state
                 message.failsafe.CopyFrom(failsafe.roles_to_proto(state, slots.group, session))

@@ -8,7 +8,16 @@ from dataclasses import replace
 from typing import Final
 
 from coord.api.v1 import failsafe_pb2, member_pb2
-from coord.core.commands import AskedRelease, AskRelease, Ending, Open, Release, SetHeirs, Transfer
+from coord.core.commands import (
+    AskedRelease,
+    AskRelease,
+    Ending,
+    EndPreparation,
+    Open,
+    Release,
+    SetHeirs,
+    Transfer,
+)
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
     NO_SESSION,
@@ -148,7 +157,7 @@ class SessionCommands:
             await self.find(opening.resume, timeout_ms)
 
     async def hand_over(self, request: member_pb2.Handover) -> None:
-        """Starts a planned move at the owner's request. Raises as `release`."""
+        """Starts or continues a planned move for the owner. Raises as `release`."""
         session = await self._require_session(SessionId(request.session_id))
         request_id = f"member/{self._rng.token(12).hex()}"
         state = self._coordinator.state
@@ -330,11 +339,18 @@ class SessionCommands:
 
 def handover_command(
     state: State, session: Session, request: member_pb2.Handover, request_id: str, at_ms: WallMs
-) -> AskRelease | None:
-    """None if the term is over or a move is in progress. The causes are those of a release or close
-    without this request, so the same rules choose the successor."""
+) -> AskRelease | EndPreparation | None:
+    """None if the request would change nothing. The causes are those of a release or close without
+    this request, so the same rules choose the successor."""
     slot = state.groups[session.group].slots[ROUTED_SLOT]
-    if (slot.owner, slot.term) != (session.handle, request.term) or slot.release is not None:
+    if (slot.owner, slot.term) != (session.handle, request.term):
+        return None
+    if request.prepared and slot.release is not None and slot.release.preparing:
+        index = slot.release.asked_index
+        return EndPreparation(
+            request_id=request_id, group=session.group, asked_index=index, at_ms=at_ms
+        )
+    if request.prepared or slot.release is not None:
         return None
     return AskRelease(
         request_id=request_id,

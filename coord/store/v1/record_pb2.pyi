@@ -70,7 +70,7 @@ class GroupSpec(_message.Message):
     def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe_ms: _Optional[int] = ..., serve_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class ReleaseRequest(_message.Message):
-    __slots__ = ("to", "cause", "reason", "actor", "asked_index", "asked_at_ms", "forced", "routers")
+    __slots__ = ("to", "cause", "reason", "actor", "asked_index", "asked_at_ms", "forced", "routers", "preparing")
     TO_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +79,7 @@ class ReleaseRequest(_message.Message):
     ASKED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     FORCED_FIELD_NUMBER: _ClassVar[int]
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
+    PREPARING_FIELD_NUMBER: _ClassVar[int]
     to: str
     cause: int
     reason: str
@@ -87,7 +88,8 @@ class ReleaseRequest(_message.Message):
     asked_at_ms: int
     forced: bool
     routers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ...) -> None: ...
+    preparing: bool
+    def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ..., preparing: bool = ...) -> None: ...
 
 class Slot(_message.Message):
     __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving")

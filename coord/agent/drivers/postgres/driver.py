@@ -369,6 +369,12 @@ class PostgresDriver(DatabaseDriver):
         if change in self._hooks.role_changes:
             await self._hooks.change_role(change, role_context)
 
+    async def prepare_move(self) -> None:
+        monitor = self._monitor
+        if isinstance(monitor, PrimaryMonitor) and not self._volumes.problem:
+            await monitor.checkpoint()
+            await monitor.checkpoint()  # For what was changed during the first, which may be long.
+
     async def _demote(self) -> None:
         """Prepares the primary for shutdown. The supervisor stops the server afterwards."""
         server = self._server
@@ -378,7 +384,8 @@ class PostgresDriver(DatabaseDriver):
             # There is no space for a checkpoint, and the standbys have every acknowledged commit.
             server.signal(signal.SIGQUIT)
             return
-        # While clients are still served, so that the shutdown checkpoint has little to write.
+        # So that the shutdown checkpoint has little to write. Without routers, clients are still
+        # served meanwhile. With routers, `prepare_move` has done most of it.
         with suppress(TimeoutError):
             async with asyncio.timeout(CHECKPOINT_S):
                 await self._monitor.checkpoint()
