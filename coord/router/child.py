@@ -82,6 +82,10 @@ class Child:
         return cls(process, on_line)
 
     @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
     def running(self) -> bool:
         return self._process.returncode is None
 

@@ -15,19 +15,25 @@ from coord.router.child import Child, find_program
 from coord.router.haproxy_config import (
     ADMIN_SOCKET,
     BACKEND,
+    CANCEL,
     CONNECT_TIMEOUT_MS,
     FULL_SOCKET,
     OCCUPY_SOCKET,
+    REPLACED,
     SERVERS,
     render_config,
 )
+from coord.router.idle import count_idle
 from coord.router.settings import RouterSettings
 
 CONFIG_FILE: Final = "haproxy.cfg"
 POLL_S: Final = 0.003
+IDLE_POLL_S: Final = 0.05
 ADMIN_TIMEOUT_S: Final = 5.0
 START_TIMEOUT_S: Final = 20.0
 STOP_TIMEOUT_S: Final = 5.0
+RECONNECT_S: Final = 1.0
+"""For this long, a replaced process still takes a last request on each kept-alive connection."""
 ATTEMPTS_END_S: Final = CONNECT_TIMEOUT_MS / 1000 + 0.1
 """This long after a server was disabled, no request is still connecting to it."""
 
@@ -48,6 +54,8 @@ class HAProxy:
         self._held_since_s: float | None = None
         """None while `_server` is enabled."""
         self._closing: dict[str, asyncio.Task[None]] = {}
+        self._replaced: dict[Child, asyncio.Task[None]] = {}
+        """Former processes that still finish their requests, and the tasks that stop them."""
 
     async def start(self) -> None:
         state = self._settings.state
@@ -81,9 +89,28 @@ class HAProxy:
                 await closing
             ip, port = split_address(address)
             await self._ask(f"set server {BACKEND}/{self._server} addr {ip} port {port}")
+            if self._settings.delay_ms:
+                await self._ask(f"set server {CANCEL}/{CANCEL} addr {ip} port {port}")
             self._address = address
         self._held_since_s = None
         await self._switch(enable=self._server, disable="full")
+
+    async def reload(self, settings: RouterSettings) -> None:
+        """HAProxy cannot change its limits, so a new process takes over the listeners."""
+        old, self._settings = self._settings, settings
+        if render_config(old, (), "") == render_config(settings, (), ""):
+            return
+        assert self._child is not None
+        await asyncio.gather(*self._closing.values())  # They steer the present process.
+        await self._order(f"experimental-mode on; set var {REPLACED} bool(1)")
+        await self._order("set maxconn frontend callers 0")
+        self._replaced[self._child] = asyncio.create_task(
+            self._retire(self._child, self._files.pop_all())
+        )
+        address, self._address = self._address, ""
+        self._server, self._other = SERVERS
+        await self.start()
+        await self.send_to(address)
 
     async def hold(self) -> None:
         if self._held_since_s is None:
@@ -92,20 +119,37 @@ class HAProxy:
 
     async def drain(self) -> None:
         await self.hold()
-        while await self._is_in_use():  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
+        assert self._child is not None
+        if self._replaced:
+            await asyncio.wait(self._replaced.values())
+        # Behind PgBouncer, a quiet connection may have an open transaction.
+        closes_idle = (
+            self._address and self._settings.protocol == "tcp" and not self._settings.delay_ms
+        )
+        while in_use := await self._count_in_use():
+            await asyncio.sleep(IDLE_POLL_S if closes_idle else POLL_S)
+            if closes_idle and await count_idle(self._child.pid, self._address) >= in_use:
+                await self._close(self._server, at_s=0)
 
     async def disconnect(self) -> None:
         await self.hold()
         assert self._held_since_s is not None
-        if self._address and await self._is_in_use():
+        if not self._address:
+            return
+        for child in self._replaced:
+            child.send_signal(signal.SIGKILL)
+        if await self._count_in_use():
             at_s = self._held_since_s + ATTEMPTS_END_S
             self._closing[self._server] = asyncio.create_task(self._close(self._server, at_s))
         self._address = ""
 
     async def wait(self) -> str:
-        assert self._child is not None
-        return await self._child.wait()
+        while True:
+            child = self._child
+            assert child is not None
+            cause = await child.wait()
+            if child is self._child:
+                return cause
 
     async def stop(self) -> None:
         for task in self._closing.values():
@@ -116,6 +160,13 @@ class HAProxy:
         self._files.close()
         if self._child is not None:
             await self._child.stop(signal.SIGUSR1, STOP_TIMEOUT_S)
+        await asyncio.gather(*self._replaced.values())
+
+    async def _retire(self, child: Child, files: ExitStack) -> None:
+        with files, suppress(TimeoutError):
+            await asyncio.wait_for(child.wait(), RECONNECT_S)
+        await child.stop(signal.SIGUSR1, STOP_TIMEOUT_S)
+        del self._replaced[child]
 
     async def _occupy(self, child: Child) -> None:
         """Takes the one connection of the server `full`."""
@@ -137,8 +188,8 @@ class HAProxy:
         connection, and soon runs out of retries."""
         await self._order(f"enable server {BACKEND}/{enable}; disable server {BACKEND}/{disable}")
 
-    async def _is_in_use(self) -> bool:
-        """Whether a request may be at `_server`, which is disabled.
+    async def _count_in_use(self) -> int:
+        """How many requests may be at `_server`, which is disabled.
 
         The server's own count misses a request that has left the queue but not begun to connect.
         So this counts the backend's requests that are nowhere else.
@@ -147,7 +198,7 @@ class HAProxy:
         elsewhere = int(rows["BACKEND"]["qcur"]) + sum(
             int(rows[name]["scur"]) for name in ("full", self._other)
         )
-        return int(rows["BACKEND"]["scur"]) > elsewhere
+        return max(0, int(rows["BACKEND"]["scur"]) - elsewhere)
 
     async def _close(self, server: str, at_s: float) -> None:
         """Ends a server's connections. Any earlier, this would also end the requests that are still

@@ -15,6 +15,12 @@ BACKEND: Final = "primary"
 SERVERS: Final = ("a", "b")
 """Successive primaries alternate between these, so that the connections to the former one can be
 ended while its successor already serves."""
+CANCEL: Final = "cancel"
+"""The backend, and its server, for PgBouncer's requests to cancel a query."""
+CANCEL_CODE: Final = 80877102
+"""In PostgreSQL's protocol, the second four bytes of such a request."""
+REPLACED: Final = "proc.replaced"
+"""A variable that is set in a process whose callers should reconnect to its replacement."""
 ADMIN_SOCKET: Final = "admin.sock"
 OCCUPY_SOCKET: Final = "occupy.sock"
 """A connection to this socket is sent to the server `full`."""
@@ -76,23 +82,34 @@ def render_config(
     if settings.delay_ms:
         # `shutdown session` does not end a half-closed session.
         backend.append("timeout server-fin 300ms")
+        # PgBouncer 1.18 crashes if a caller abandons a cancel request that PgBouncer has sent on.
+        # So these are neither delayed, held nor retried.
         frontend += [
+            f"acl cancels req.payload(4,4) -m bin {CANCEL_CODE:08x}",
             f"tcp-request inspect-delay {settings.delay_ms}ms",
-            "tcp-request content accept if WAIT_END",
+            "tcp-request content accept if cancels || WAIT_END",
+            f"use_backend {CANCEL} if cancels",
+        ]
+        sections[f"backend {CANCEL}"] = [
+            f"timeout connect {CONNECT_TIMEOUT_MS}ms",
+            f"timeout server {CONNECT_TIMEOUT_MS}ms",
+            "retries 0",
+            f"server {CANCEL} {address}",
         ]
     if http:
         unavailable = (
             "status 503 content-type text/plain hdr Retry-After 1 hdr Cache-Control no-store "
             'string "No primary is serving. The request was not executed.\\n"'
         )
-        # A held request whose caller has left is not executed. Debian 12's HAProxy ignores this
-        # option in the backend's section.
-        sections["defaults"].append("option abortonclose")
+        # A caller that has left looks like one that has only shut down its sending side. With this
+        # option, the latter would get an error although its request was executed.
+        sections["defaults"].append("no option abortonclose")
         frontend += [
             "timeout http-request 60s",
             "timeout http-keep-alive 1h",
             "option http-ignore-probes",
             "option forwardfor",
+            f"http-after-response set-header Connection close if {{ var({REPLACED}) -m found }}",
             f"http-request return {unavailable} if {{ queue({BACKEND}) ge {held_max(settings)} }}",
         ]
         backend += [

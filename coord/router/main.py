@@ -16,32 +16,32 @@ from coord.errors import CoordError
 from coord.logqueue import stderr
 from coord.router.launch import Launch
 from coord.router.nodes import Nodes
-from coord.router.run import run_router
+from coord.router.run import Reloads, run_router
 
 log = logging.getLogger("coord.router")
 
 
 async def _run(state: Path) -> None:
-    stop, new_nodes = asyncio.Event(), asyncio.Queue[Nodes]()
+    stop, reloads = asyncio.Event(), Reloads()
     launch = Launch.read(state)
 
     def reload() -> None:
-        """Other endpoints or credentials leave the proxy alone. For other settings of the router,
-        this process ends, and the agent starts the next."""
+        """For another group or protocol, this process ends, and the agent starts the next."""
         nonlocal launch
         try:
             old, launch = launch, Launch.read(state)
-            if launch.settings != old.settings:
+            before, now = old.settings, launch.settings
+            if (before.group, before.protocol) != (now.group, now.protocol):
                 stop.set()
-            elif launch != old:
-                new_nodes.put_nowait(_connect(launch))
+            elif launch != old or now.pgbouncer_config:
+                reloads.put_nowait((now, _connect(launch)))
         except (OSError, ValueError, CoordError) as error:
             log.error("keeping the previous settings: %s", error)
 
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     loop.add_signal_handler(signal.SIGHUP, reload)
-    await run_router(launch.settings, _connect(launch), stop, new_nodes)
+    await run_router(launch.settings, _connect(launch), stop, reloads)
 
 
 def _connect(launch: Launch) -> Nodes:

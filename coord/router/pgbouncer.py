@@ -28,7 +28,7 @@ from coord.net.addresses import join_address
 from coord.router.child import Child, find_program
 from coord.router.haproxy import HAProxy
 from coord.router.pgbouncer_config import LOGIN_HOLD_MS, MAIN_FILE, Configuration
-from coord.router.settings import RouterSettings
+from coord.router.settings import MAX_CONNECTIONS, RouterSettings
 from coord.system.files import write_atomically
 
 try:
@@ -64,13 +64,17 @@ class PgBouncer:
         self._console = Console(self._directory, settings.port)
         self._listener = socket.create_server(("127.0.0.1", 0))
         behind = replace(
-            settings, protocol="tcp", hold_timeout_ms=LOGIN_HOLD_MS, delay_ms=LOGIN_DELAY_MS
+            settings,
+            protocol="tcp",
+            hold_timeout_ms=LOGIN_HOLD_MS,
+            delay_ms=LOGIN_DELAY_MS,
+            max_connections=max(
+                settings.max_connections, MAX_CONNECTIONS
+            ),  # A reload may raise it.
         )
         self._haproxy = HAProxy(behind, [self._listener])
         self._child: Child | None = None
         self._files: dict[str, bytes] = {}
-        self._timeouts: dict[str, str] = {}
-        """The configured values of the settings that the router changes."""
         self._address = ""
         """Empty after `disconnect`."""
         self._holding = True
@@ -92,11 +96,6 @@ class PgBouncer:
         )
         async with asyncio.timeout(START_TIMEOUT_S):
             await self._open_console(child)
-        self._timeouts = {
-            row["key"]: row["value"]
-            for row in await self._console.run("SHOW CONFIG")
-            if row["key"] in ("server_lifetime", "query_wait_timeout")
-        }
         self._run("files", self._follow_files())
 
     async def send_to(self, address: str) -> None:
@@ -108,6 +107,17 @@ class PgBouncer:
         await self._haproxy.send_to(address)
         self._address, self._holding = address, False
         self._run("logins", self._watch_logins(address))
+
+    async def reload(self, settings: RouterSettings) -> None:
+        """`_follow_files` passes the result on."""
+        try:
+            configuration = Configuration(settings)
+        except ConfigError as error:
+            log.error("PgBouncer keeps its settings: %s", error)
+            return
+        if configuration.account != self._configuration.account:
+            raise CoordError("PgBouncer is to run under another account")
+        self._settings, self._configuration = settings, configuration
 
     async def hold(self) -> None:
         self._holding = True
@@ -178,7 +188,7 @@ class PgBouncer:
         self._tasks[name].add_done_callback(ended)
 
     async def _restore(self, name: str) -> None:
-        await self._console.run(f"SET {name} = '{self._timeouts[name]}'")
+        await self._console.run(f"SET {name} = '{self._configuration.value(name)}'")
 
     def _write_files(self) -> bool:
         """Returns whether any has changed."""
@@ -191,7 +201,7 @@ class PgBouncer:
         return files != before
 
     async def _follow_files(self) -> None:
-        """Loads changed passwords and certificates, but not while that would disturb a login."""
+        """Loads changed settings, passwords and certificates, unless that would disturb a login."""
         reported, changed = "", False
         while True:
             await asyncio.sleep(1)
@@ -202,7 +212,10 @@ class PgBouncer:
                 if reported != (reported := str(error)):
                     log.warning("PgBouncer keeps its files: %s", error)
             if changed and not (await self._is_logging_in() or self._holding):
-                await self._console.run("RELOAD")
+                try:
+                    await self._console.run("RELOAD")
+                except Unavailable as error:
+                    log.error("PgBouncer did not load its changed files: %s", error)
                 changed = False
 
     async def _is_logging_in(self) -> bool:

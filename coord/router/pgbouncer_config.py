@@ -60,6 +60,7 @@ _DEFAULTS: Final = {
     # would take one more transaction, which could not be sent again.
     "server_check_delay": "0",
     "server_check_query": ";",
+    "server_lifetime": "3600",
     # The JDBC driver sends it.
     "ignore_startup_parameters": "extra_float_digits",
     "log_disconnections": "0",
@@ -105,6 +106,10 @@ class Configuration:
         options = {**self._fixed(), **_DEFAULTS, **{key: key for key in files}, **self._options}
         text = _section("databases", {"*": database}) + _section("users", self._users)
         return files | {MAIN_FILE: (text + _section("pgbouncer", options)).encode()}
+
+    def value(self, name: str) -> object:
+        """Of a setting that the router sets or has a default for."""
+        return {**self._fixed(), **_DEFAULTS, **self._options}[name]
 
     def _rules_for_callers(self) -> bytes:
         method = _METHODS[self._auth_type]

@@ -2,6 +2,8 @@
 
 from typing import Protocol
 
+from coord.router.settings import RouterSettings
+
 
 class Proxy(Protocol):
     """One proxy process. It starts out holding requests. Only one method runs at a time, but
@@ -13,6 +15,9 @@ class Proxy(Protocol):
     async def send_to(self, address: str) -> None:
         """Sends held and new requests to IP:port. Another address than before follows only
         after `disconnect`."""
+
+    async def reload(self, settings: RouterSettings) -> None:
+        """Applies other limits and files without refusing a caller. Follows only `send_to`."""
 
     async def hold(self) -> None:
         """Holds new requests from now on, up to a bounded number and time. Does not wait."""

@@ -53,7 +53,9 @@ class Router:
     """`follow` runs for the router's whole life, and `steer` once for each proxy process."""
 
     def __init__(self, settings: RouterSettings, nodes: Nodes) -> None:
-        self._settings = settings
+        self.settings = settings
+        self._reloaded = False
+        """The proxy has yet to get `settings`."""
         self._nodes = nodes
         self._identity = types_pb2.Router(
             id=settings.id,
@@ -78,12 +80,17 @@ class Router:
         self._logged: dict[str, str] = {}
         nodes.directory.on_change = self._save_now.set
 
-    async def use(self, nodes: Nodes) -> None:
-        """Changes to other endpoints or credentials. Call it while `follow` does not run."""
+    async def reload(self, settings: RouterSettings, nodes: Nodes) -> None:
+        """The group, address and protocol must stay. Call it while `follow` does not run."""
+        if settings.id != self._identity.id:
+            await self._leave()
+            self._identity.id = settings.id
+        self.settings, self._reloaded = settings, True
+        self._steer_now.set()
         old, self._nodes = self._nodes, nodes
         nodes.directory.restore(old.directory.snapshot())
         nodes.directory.on_change = self._save_now.set
-        log.info("using the changed endpoints or credentials")
+        log.info("using the reloaded settings")
         await old.close()
 
     async def follow(self) -> None:
@@ -94,10 +101,14 @@ class Router:
 
     async def close(self) -> None:
         """Call it when the proxy has stopped."""
+        await self._leave()
+        await self._nodes.close()
+
+    async def _leave(self) -> None:
         if self._registered:
+            self._registered = False
             with suppress(CoordError):  # The registration then expires.
                 await self._nodes.report(self._identity, leave=True)
-        await self._nodes.close()
 
     async def steer(self, proxy: Proxy) -> NoReturn:
         """Raises what the proxy raises."""
@@ -120,6 +131,9 @@ class Router:
                         self._report_now.set()
                     sent_to = view.grant
                     await _order(proxy.send_to(address))
+                    if self._reloaded:
+                        self._reloaded = False
+                        await _order(proxy.reload(self.settings))
                     self.sending.set()
                     self._log("route", f"sending to {view.owner} at {address}, term {view.term}")
                 else:
@@ -152,7 +166,7 @@ class Router:
         if self._remembered or not self._view.cluster:
             return "waiting for the nodes"
         if not self._view.owner:
-            return f"'{self._settings.group}' has no primary"
+            return f"'{self.settings.group}' has no primary"
         return f"{self._view.owner} is {self._view.state}"
 
     async def _until_not_draining(self, view: View) -> None:
@@ -264,7 +278,7 @@ class Router:
         await asyncio.sleep(response.lease.ToMilliseconds() / 3000 or RETRY_S)
 
     async def _save(self) -> NoReturn:
-        settings = self._settings
+        settings = self.settings
         while True:
             await self._save_now.wait()
             self._save_now.clear()

@@ -28,15 +28,17 @@ RESTART_PAUSE_S: Final = 1.0
 STOP_HOLD_S: Final = 3.0
 """How long a router that is asked to stop still waits for a primary to take the held requests."""
 
+Reloads = asyncio.Queue[tuple[RouterSettings, Nodes]]
+"""Arguments for `Router.reload`."""
+
 
 async def run_router(
     settings: RouterSettings,
     nodes: Nodes,
     stop: asyncio.Event,
-    new_nodes: asyncio.Queue[Nodes] | None = None,
+    reloads: Reloads | None = None,
 ) -> None:
-    """Runs until `stop` is set. Each client from `new_nodes` replaces the previous one. Raises
-    CoordError if the router cannot start."""
+    """Runs until `stop` is set. Raises CoordError if the router cannot start."""
     async with AsyncExitStack() as stack:
         stack.callback(os.close, _lock_state(settings))
         router = Router(settings, nodes)
@@ -45,10 +47,10 @@ async def run_router(
         proxies = _Proxies(await _prepare_proxy(settings, listening))
         stack.push_async_callback(proxies.stop)
         stack.callback(listening.close)  # New callers are refused while the proxy stops.
-        await proxies.start()
+        await proxies.start(settings)
         log.info("listening on %s", join_address(settings.host, settings.port))
         ServiceManager().notify(READY="1")
-        following = _follow(router, new_nodes or asyncio.Queue())
+        following = _follow(router, reloads or asyncio.Queue())
         await first_of(following, proxies.keep_running(router), _until_stopped(router, stop))
 
 
@@ -61,13 +63,13 @@ async def _until_stopped(router: Router, stop: asyncio.Event) -> None:
 class _Proxies:
     """One proxy process after another."""
 
-    def __init__(self, create: Callable[[], Proxy]) -> None:
+    def __init__(self, create: Callable[[RouterSettings], Proxy]) -> None:
         self._create = create
         self._proxy: Proxy | None = None
 
-    async def start(self) -> None:
+    async def start(self, settings: RouterSettings) -> None:
         """Raises CoordError."""
-        self._proxy = self._create()
+        self._proxy = self._create(settings)
         try:
             await self._proxy.start()
         except OSError as error:
@@ -84,7 +86,7 @@ class _Proxies:
             next_start_s = loop.time() + RESTART_PAUSE_S
             try:
                 if self._proxy is None:
-                    await self.start()
+                    await self.start(router.settings)
                 assert self._proxy is not None
                 await first_of(router.steer(self._proxy), _fail_when_ended(self._proxy))
             except (OSError, CoordError) as error:
@@ -97,18 +99,20 @@ def _cause(error: Exception) -> str:
     return str(error) or "it does not answer"
 
 
-async def _follow(router: Router, new_nodes: asyncio.Queue[Nodes]) -> NoReturn:
+async def _follow(router: Router, reloads: Reloads) -> NoReturn:
     while True:
-        changed = asyncio.create_task(new_nodes.get())
+        changed = asyncio.create_task(reloads.get())
         await first_of(router.follow(), asyncio.wait_for(changed, None))
-        await router.use(changed.result())
+        await router.reload(*changed.result())
 
 
 async def _fail_when_ended(proxy: Proxy) -> None:
     raise CoordError(f"it has ended ({await proxy.wait()})")
 
 
-async def _prepare_proxy(settings: RouterSettings, listening: ExitStack) -> Callable[[], Proxy]:
+async def _prepare_proxy(
+    settings: RouterSettings, listening: ExitStack
+) -> Callable[[RouterSettings], Proxy]:
     """Returns what creates each proxy process. Raises ConfigError."""
     if settings.protocol == "postgres":
         find_program("pgbouncer")
@@ -124,12 +128,11 @@ async def _prepare_proxy(settings: RouterSettings, listening: ExitStack) -> Call
     for listener in listeners:
         listening.enter_context(listener)
     if settings.protocol != "postgres":
-        return lambda: HAProxy(settings, listeners)
+        return lambda current: HAProxy(current, listeners)
     from coord.router.pgbouncer import PgBouncer  # It needs psycopg.
 
     listening.close()  # The port is free, and PgBouncer opens it itself.
-    configuration = Configuration(settings)
-    return lambda: PgBouncer(settings, configuration)
+    return lambda current: PgBouncer(current, Configuration(current))
 
 
 def _lock_state(settings: RouterSettings) -> int:

@@ -5,10 +5,12 @@ import os
 import signal
 import socket
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 import pytest
 
 from coord.router.haproxy import HAProxy
+from coord.router.idle import count_idle
 from coord.router.settings import RouterSettings
 from tests.support.router import Caller, Service, calling, post, until_more
 from tools.polling import eventually
@@ -176,14 +178,58 @@ async def test_the_hold_is_limited_in_number(start, port, services):
     caller.close()
 
 
-async def test_a_held_request_whose_caller_has_left_is_not_executed(start, port, services):
-    proxy = await start(hold_timeout_ms=3_600_000)
-    request = asyncio.create_task(post(port, "/abandoned"))
-    await until_held(proxy, 1)
-    request.cancel()
-    await until_held(proxy, 0)
-    await proxy.send_to(services[0].address)
-    assert (await post(port), services[0].executed) == ("a", ["/"])
+async def test_a_caller_that_shuts_down_its_sending_side_gets_its_answer(start, port, services):
+    proxy = await start()
+    for held in (True, False):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"POST / HTTP/1.0\r\n\r\n")
+        writer.write_eof()
+        if held:
+            await until_held(proxy, 1)
+            await proxy.send_to(services[0].address)
+        assert (await reader.read()).startswith(b"HTTP/1.1 200")
+        writer.close()
+
+
+async def test_a_tcp_drain_waits_for_an_answer_but_not_for_idle_connections(start, port, services):
+    proxy, service = await start(protocol="tcp"), services[0]
+    await proxy.send_to(service.address)
+    idle, busy = Caller(port), Caller(port)
+    assert await busy.post() == "a"
+    slow = asyncio.create_task(busy.post("/slow"))
+    await eventually(lambda: "/slow" in service.executed)
+    assert await idle.post() == "a"
+    draining = asyncio.create_task(proxy.drain())
+    await eventually(lambda: count_idle(proxy._child.pid, service.address))
+    assert await count_idle(proxy._child.pid, service.address) == 1
+    service.finish.set()
+    assert await slow == "a"
+    await asyncio.wait_for(draining, 8)
+    assert await idle.post() == "closed"
+    idle.close()
+    busy.close()
+
+
+async def test_a_reload_fails_no_request(start, port, services):
+    proxy, (old, new) = await start(), services
+    await proxy.send_to(old.address)
+    ended = asyncio.create_task(proxy.wait())
+    slow = asyncio.create_task(post(port, "/slow"))
+    await eventually(lambda: old.executed)
+    async with calling(port) as outcomes:
+        await until_more(outcomes, "a")
+        await proxy.reload(replace(proxy._settings, max_connections=3000))
+        await until_more(outcomes, "a")
+        draining = asyncio.create_task(proxy.drain())
+        await eventually(lambda: proxy._held_since_s)
+        old.finish.set()
+        await draining
+        old.serving = False
+        await proxy.send_to(new.address)
+        await until_more(outcomes, "b")
+    assert (await slow, set(outcomes.values())) == ("a", {"a", "b"})
+    assert "Maxconn: 3001" in await proxy._ask("show info")
+    assert ended.cancel()
 
 
 async def test_callers_wait_while_haproxy_is_replaced(start, port, services):

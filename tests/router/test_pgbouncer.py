@@ -8,6 +8,7 @@ import socket
 import subprocess
 import tempfile
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import psycopg
@@ -236,6 +237,34 @@ async def test_no_connection_to_a_frozen_server_outlasts_a_move(server, start):
         with pytest.raises(psycopg.OperationalError):
             await retried.execute("COMMIT")
     assert await proxy.ask() == "127.0.0.2"
+
+
+async def test_a_cancel_request_is_not_held(server, start):
+    proxy = await start()
+    await proxy.send_to(server.first)
+    async with await proxy.connect() as connection:
+        query = asyncio.create_task(connection.execute("SELECT pg_sleep(20)"))
+        sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        await eventually(lambda: server.sql(sleeping))
+        await proxy.hold()
+        await connection.cancel_safe(timeout=10)
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            await query
+
+
+async def test_a_reload_keeps_the_callers_connections(server, start, tmp_path):
+    proxy = await start()
+    await proxy.send_to(server.first)
+    async with await proxy.connect() as kept:
+        (tmp_path / "extra.ini").write_text("[pgbouncer]\ndefault_pool_size = 7")
+        await proxy.reload(replace(proxy._settings, hold_timeout_ms=9000))
+
+        async def applied():
+            found = {row["key"]: row["value"] for row in await proxy._console.run("SHOW CONFIG")}
+            return (found["default_pool_size"], found["query_wait_timeout"]) == ("7", "9")
+
+        await eventually(applied)
+        assert await value(kept) == "127.0.0.1"
 
 
 def count_sessions(server):

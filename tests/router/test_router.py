@@ -91,6 +91,7 @@ async def test_two_routers_fail_no_request_in_switchovers_and_outages(tmp_path):
             await cluster.start(name)
         await cluster.ready()
         await one.until_logged("registered as one")
+        await eventually(lambda: two.is_registered)
         two.process.terminate()
         assert await two.process.wait() == 0
         assert await registered(cluster) == ["one"]
@@ -180,16 +181,19 @@ async def test_the_router_of_an_agent_outlives_reloads_and_ends_with_the_agent(t
         async with calling(port) as outcomes:
             configure([cluster.endpoints[0].replace("127.0.0.1", "localhost")], "first")
             assert await (await run_agent("reload")).wait() == 0
-            await eventually(lambda: "using the changed endpoints" in log.read_text())
+            await eventually(lambda: "using the reloaded settings" in log.read_text())
             await join(stack, cluster, "b")
             await switch_to(cluster, "b")
             await until_more(outcomes, "b")
         assert set(outcomes.values()) == {"a", "b"}
 
-        configure(cluster.endpoints, "second")
-        agent.send_signal(signal.SIGHUP)
-        await until_registered(cluster, "second")
-        assert await post(port) == "b"
+        async with calling(port) as outcomes:
+            configure(cluster.endpoints, "second")
+            config.write_text(config.read_text() + 'hold_timeout = "20s"\n')
+            agent.send_signal(signal.SIGHUP)
+            await until_registered(cluster, "second")
+            await until_more(outcomes, "b")
+        assert set(outcomes.values()) == {"b"}
 
         agent.terminate()
         assert await agent.wait() == 0

@@ -116,6 +116,9 @@ class Caller:
             return "refused"
         except (OSError, asyncio.IncompleteReadError):
             return "closed"
+        if self.headers.get("connection") == "close":
+            self.close()
+            self._streams = None
         status = int(first.split()[1])
         return body.decode() if status == 200 else status
 
@@ -211,6 +214,11 @@ class RouterProcess:
             endpoints=self._endpoints,
             variables=self._variables,
         )
+
+    @property
+    def is_registered(self):
+        log = self._log.read_text()
+        return log.rfind("registered as") > log.rfind("not registered")
 
     async def until_logged(self, text):
         await eventually(lambda: text in self._log.read_text())
