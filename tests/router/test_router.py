@@ -90,7 +90,8 @@ async def test_two_routers_fail_no_request_in_switchovers_and_outages(tmp_path):
         for name in cluster.nodes:
             await cluster.start(name)
         await cluster.ready()
-        await one.until_logged("registered as one")
+        for router in (one, two):
+            await eventually(router.reaches_nodes)
         await eventually(lambda: two.is_registered)
         two.process.terminate()
         assert await two.process.wait() == 0

@@ -220,6 +220,10 @@ class RouterProcess:
         log = self._log.read_text()
         return log.rfind("registered as") > log.rfind("not registered")
 
+    def reaches_nodes(self):
+        log = self._log.read_text()
+        return log.rfind("registered as") > log.rfind("not registered")
+
     async def until_logged(self, text):
         await eventually(lambda: text in self._log.read_text())
 
