@@ -28,7 +28,7 @@ from coord.agent.drivers.mysql.settings import Mariadb
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
-from coord.errors import StorageError, Unavailable
+from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 
@@ -37,6 +37,8 @@ log = logging.getLogger("coord.agent")
 SEQUENCE_GAP: Final = 10**9
 """More transactions than a primary can have written since it last recorded its position."""
 UNKNOWN_THREAD: Final = 1094
+CHECKPOINT_S: Final = 15
+"""The server's own limit, because closing the connection would not end a checkpoint."""
 VARIABLES: Final = (
     "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
     "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
@@ -215,3 +217,16 @@ class MariadbDriver(SemisyncDriver):
     ) -> None:
         server = MariadbServer(settings, identity.id, processes, SystemRandomSource())
         super().__init__(identity, MariadbControl(server, clock), hooks, clock)
+
+    async def prepare_move(self) -> None:
+        """A shutdown writes all changed pages. Older servers have no way to do that beforehand."""
+        if self._volumes.problem:
+            return
+        try:
+            await self._server.query(
+                f"SET max_statement_time = {CHECKPOINT_S}",
+                "SET GLOBAL innodb_log_checkpoint_now = ON",
+                timeout_s=CHECKPOINT_S,
+            )
+        except CoordError as error:
+            log.info("no checkpoint before the move: %s", error.message)
