@@ -7,7 +7,7 @@ import signal
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -30,7 +30,7 @@ from tools.bench.routed.hosts import address_of
 from tools.bench.systems.patroni import cluster as patroni
 from tools.harness.group import MEMBERS, PASSWORD
 from tools.harness.haproxy import HAPROXY
-from tools.harness.processes import COORDCTL, running
+from tools.harness.processes import COORDCTL, running, with_descendants
 from tools.harness.servers import GROUP, bin_dir
 from tools.polling import eventually
 
@@ -74,10 +74,19 @@ class Service(ABC):
         """The number of each request, as often as it was executed."""
 
     def crash(self, name: str) -> None:
-        """Return as soon as the process has exited."""
-        with open(os.pidfd_open(self.pid(name))) as process:
-            signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
-            select.select([process], [], [])
+        """Return as soon as the process and its descendants have exited. PostgreSQL's backends go
+        on taking requests until they notice that their parent is gone."""
+        main = self.pid(name)
+        with ExitStack() as stack:
+            processes = []
+            for pid in with_descendants([main]):
+                with suppress(ProcessLookupError):
+                    processes.append(stack.enter_context(open(os.pidfd_open(pid))))
+            os.kill(main, signal.SIGKILL)
+            for process in processes:
+                exit_event = select.poll()
+                exit_event.register(process)
+                exit_event.poll()
 
     async def start_proxy(
         self, stack: AsyncExitStack, *command: str, endpoints: Sequence[str] = ()
