@@ -1,12 +1,14 @@
 """The payment example keeps one primary and a correct ledger through kills and freezes."""
 
 import asyncio
+import json
 import signal
 from pathlib import Path
 
 import pytest
 
 import coord
+from examples.payments import demo
 from examples.payments.customers import post
 from tools.harness.payments import PaymentService
 
@@ -62,3 +64,13 @@ async def test_a_gateway_frozen_past_its_lease_refuses_payments(tmp_path: Path) 
             assert not await request
         assert not service.booked()
         assert service.overlaps() == 0
+
+
+@pytest.mark.needs("haproxy")
+async def test_the_demos_callers_do_not_notice_its_switchover(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(demo, "KILLS", {})  # The tests above cover those.
+    assert await demo.run_demo(tmp_path, as_json=True, keep=False)
+    result = json.loads(capsys.readouterr().out)
+    assert result["callers"]["router"]
+    assert result["payments"]["acknowledged"] > 0
+    assert result["switchover"]["failed"] == 0
