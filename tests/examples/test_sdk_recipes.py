@@ -1,4 +1,4 @@
-"""Runs the recipes of docs/how-to/sdk.md with the real servers, against a real node."""
+"""Runs the recipes of the SDK's guides with the real servers, against a real node."""
 
 import json
 import os
@@ -19,7 +19,8 @@ from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
 
-PAGE = (Path(__file__).parents[2] / "docs/how-to/sdk.md").read_text()
+GUIDES = Path(__file__).parents[2] / "docs/how-to"
+PAGE = "".join((GUIDES / name).read_text() for name in ("sdk.md", "sdk-frameworks.md"))
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))
 WORKING = "working in term"
 
