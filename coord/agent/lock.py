@@ -19,12 +19,14 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
+from coord.api.v1 import member_pb2
 from coord.client import aio, records
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
+from coord.errors import Conflict
 from coord.host_clock import member_clock
 from coord.interfaces import MemberMs
 from coord.system import SystemRandomSource
@@ -68,6 +70,8 @@ class NotAcquired:
     """The command was not started."""
 
     holders: Sequence[str]
+    refusal: str = ""
+    """The nodes' reason, if they refused the lock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +117,9 @@ class LockedCommand:
             clock=self._clock,
             tracker=tracker,
         )
+        self._member._open_request.lock = (
+            member_pb2.LOCK_MODE_WAIT if request.wait else member_pb2.LOCK_MODE_NO_WAIT
+        )
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
         self._grant: Grant | None = None
@@ -145,7 +152,13 @@ class LockedCommand:
 
     async def _join(self, stack: AsyncExitStack) -> None:
         await self._processes.open()
-        await stack.enter_async_context(self._member)
+        try:
+            await stack.enter_async_context(self._member)
+        except Conflict as refusal:
+            if (holder := refusal.facts.get("holder")) is None:
+                raise
+            self._finish(NotAcquired([holder] if holder else [], refusal.message))
+            return
         self._member.set_update_callback(self._on_update)
         self._apply(self._supervisor.joined(self._now()))
         self._on_update()
@@ -179,6 +192,7 @@ class LockedCommand:
                 now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms, term_of=member.term
             )
         )
+        # Nodes below feature level 8 do not refuse a lock that is held.
         if not self._request.wait and len(self._holders()) >= self._request.slots:
             self._give_up()
 

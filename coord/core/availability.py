@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
-from coord.core.ids import WallMs
+from coord.core.ids import NO_SESSION, WallMs
+from coord.core.locks import awaits_operator, is_held_by_lock
 from coord.core.serving import owner_serves
 from coord.core.slo import OUTAGES
 from coord.core.state import Cause, Group, State
@@ -13,8 +14,12 @@ HANDOVER_MS: Final = 10_000
 
 
 def count_without_primary(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> int:
-    """The slots that no member serves, except those that a planned move has just handed over."""
-    unserved = [slot for slot in group.slots if not owner_serves(slot)]
+    """The slots that no member serves, except those that a planned move has just handed over. A
+    lock needs no holder, and a lock's holder is no primary of a service."""
+    if group.lock:
+        vacant = (slot for slot in group.slots if slot.owner == NO_SESSION)
+        return sum(awaits_operator(group, slot.vacant_cause) for slot in vacant)
+    unserved = [s for s in group.slots if not owner_serves(s) or is_held_by_lock(state, s)]
     if not unserved:
         return 0
     handovers = {

@@ -49,6 +49,9 @@ class Open:
     request_id: str
     opening: Opening
     at_ms: WallMs = WallMs(0)
+    holds_ended: tuple[Term, ...] = ()
+    """For a lock, the leader adds the terms of the vacant slots whose `hold` it has waited for.
+    From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

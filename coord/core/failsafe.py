@@ -63,6 +63,9 @@ def why_ineligible(state: State, session: Session, *, asserted: bool = False) ->
     record = state.groups[session.group].failsafe
     if record is None:
         return ""
+    if session.lock:  # It gives no promises, and never outlasts its lease.
+        may_run = (record.armed or record.former_term) and not asserted
+        return "a primary in failsafe mode may be running, and asks no lock" if may_run else ""
     entry = find(record, session.member)
     if entry is None or entry.session != session.handle:
         if not has_room(state, record, session.member):

@@ -39,6 +39,8 @@ def check(state: State) -> list[str]:
             violations.append(
                 f"{session.group}/{session.member} does not refer to its session {handle}"
             )
+        if not session.lock and (home := state.groups.get(session.group)) and home.lock:
+            violations.append(f"{session.group} is a lock group, but {session.member} is no lock")
         if state.handles.get(session.id) != handle:
             violations.append(f"session {handle} cannot be found by its id")
         if handle not in state.renewed:

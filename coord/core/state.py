@@ -61,6 +61,14 @@ class Cause(IntEnum):
     """An operator started a manual failover."""
 
 
+class LockMode(IntEnum):
+    """Whether a session is one use of a lock (see `coord.core.locks`), and whether that waits."""
+
+    NONE = 0
+    WAIT = 1
+    NO_WAIT = 2
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """Cluster-wide settings that all nodes must agree on. Times are in ms."""
@@ -173,6 +181,8 @@ class Session:
     not_serving: str = field(default="", repr=False)
     """Why it cannot do its work now. Recorded only while it owns a slot."""
     not_serving_since_ms: WallMs = field(default=WallMs(0), repr=False)
+    lock: bool = field(default=False, repr=False)
+    """It is one use of a lock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,6 +208,7 @@ class Opening:
     """The ID of the member's previous session, which proves that this is the same member."""
     host_clock: str = field(default="", repr=False)
     reports_serving: bool = field(default=False, repr=False)
+    lock: LockMode = field(default=LockMode.NONE, repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -391,6 +402,8 @@ class Group:
     """The longest that one of its slots was starting before it served. From feature level 8."""
     routers: tuple[Router, ...] = field(default=(), repr=False)
     """Sorted by ID. From feature level 8."""
+    lock: bool = field(default=False, repr=False)
+    """Only locks use it (see `coord.core.locks`). From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -434,6 +447,8 @@ STOP_PROOF_LEVEL = 7
 """From this feature level, `ReportStopped` and `EndWait` are accepted."""
 SERVING_LEVEL = 8
 """From this feature level, slots record whether their owner serves, and routers can register."""
+LOCK_LEVEL = 8
+"""From this feature level, sessions and groups record whether they are those of locks."""
 ROUTED_SLOT = SlotIndex(0)
 """The slot that routers follow."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)

@@ -17,6 +17,7 @@ from coord.core.commands import (
     Command,
     Configure,
     Found,
+    Open,
     PutAppointment,
     PutGroup,
     RaiseLevel,
@@ -40,6 +41,7 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
+from coord.core.planning.assignment import ended_holds
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
@@ -294,7 +296,8 @@ class Leader:
         session = state.sessions.get(handle)
         if session is None or self._report_sequence.get(handle, -1) > message.sequence:
             return
-        previous, report = self.reports.get(handle), report_from_proto(message)
+        previous = self.reports.get(handle)
+        report = NO_REPORT if session.lock else report_from_proto(message)
         # A new leader may first hear from a node that the member has left.
         if self.has_report(handle) or message.sequence >= state.renewed[handle][1]:
             self._serving.add(session, report)
@@ -529,6 +532,8 @@ class Leader:
                     self._record_decision(command, now_ms)
                 elif isinstance(command, SetPause) and command.at_ms:
                     data = encode_command(_starting_at(command, view.wall_ms))
+                elif isinstance(command, Open) and (terms := _ended_holds(view, command)):
+                    data = encode_command(replace(command, holds_ended=terms))
                 first, *rest = _split_command(command)
                 self._engine.propose(encode_command(first) if isinstance(first, Transfer) else data)
                 for part in rest:
@@ -600,6 +605,11 @@ class Leader:
             if due_ms is not None:
                 delays.append(due_ms - self._leases.now_ms)
         return max(0, min(delays)) if delays else None
+
+
+def _ended_holds(view: View, command: Open) -> tuple[Term, ...]:
+    group = view.state.groups.get(command.opening.group)
+    return ended_holds(view, group) if command.opening.lock and group and group.spec.hold_ms else ()
 
 
 def _starting_at(command: SetPause, now_ms: WallMs) -> SetPause:

@@ -197,7 +197,8 @@ class Waiters:
         current = state.groups.get(group)
         if current is None:
             return {}
-        if len(current.slots) <= BROADCAST_SLOTS_MAX:
+        # With many waiters for a lock, each use would cost a message to every one of them.
+        if len(current.slots) <= BROADCAST_SLOTS_MAX and not current.lock:
             return dict(self._by_group.get(group, {}))
         return {current.slots[slot].owner: None for slot in slots if slot < len(current.slots)}
 

@@ -107,14 +107,14 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_sessions": ("Members with a live session.", ("group",)),
     "coord_standbys": (
         "Live members that own no slot and are eligible to take over. Only the leader excludes "
-        "those that lag, so aggregate with `min`.",
+        "those that lag, so aggregate with `min`. Absent for a group that only locks use.",
         ("group",),
     ),
     "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
     "coord_slots": ("Number of slots in the group.", ("group",)),
     "coord_slots_without_primary": (
         "Slots that are vacant, or whose owner is starting or failing. A new owner is not counted "
-        "in the first 10 s after a planned move.",
+        "in the first 10 s after a planned move, nor is a free lock.",
         ("group",),
     ),
     "coord_paused": ("1 if automatic failover of the group is paused, else 0.", ("group",)),
@@ -126,7 +126,7 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_objective_seconds": ("Configured objective for the failover time.", ("group",)),
     "coord_last_failover_seconds": ("Duration of the last unplanned failover.", ("group",)),
     "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
-    "coord_vacancies_total": ("Times that an owner failed and no member took over.", ("group",)),
+    "coord_vacancies_total": ("Times that a primary failed and no member took over.", ("group",)),
     # Groups in failsafe mode.
     "coord_failsafe_ready": (
         "1 if the primary would continue during an outage of the nodes, else 0. Only for groups in "
@@ -337,13 +337,17 @@ class Metrics:
                 case Moved(transition) if transition.index > after:
                     if has_successor(transition):
                         self._transitions[transition.group, transition.cause] += 1
-                    elif transition.cause in OUTAGES:
+                    elif transition.cause in OUTAGES and not self._is_lock(transition.group):
                         self._vacancies[transition.group] += 1
                 case TakenOver(transition) if transition.index > after:
                     if transition.cause != Cause.VACANT:
                         self._observe_failover(transition)
                 case _:
                     pass
+
+    def _is_lock(self, name: GroupName) -> bool:
+        group = self._coordinator.state.groups.get(name)
+        return group is not None and group.lock
 
     def _observe_failover(self, transition: Transition) -> None:
         cause = transition.cause.name.lower()
@@ -436,12 +440,13 @@ def _sample_group(
     unfit = {s.handle for _, s in live if coordinator.is_unfit(s.handle)} - owners
     eligible = [s for _, s in live if is_eligible(state, s) and s.handle not in unfit]
     yield "coord_sessions", labels, len(live)
-    standbys = sum(s.handle not in owners for s in eligible)
+    standbys = sum(s.handle not in owners and not s.lock for s in eligible)
     if described is not None:
         standbys = sum(not m.slots and can_take_over(m, described) for m in described.members)
         yield "coord_group_condition", (group.name, described.condition), 1
     yield "coord_group_idle", labels, not live and not any(slot.term for slot in group.slots)
-    yield "coord_standbys", labels, standbys
+    if not group.lock:
+        yield "coord_standbys", labels, standbys
     yield "coord_standbys_unfit", labels, len(unfit)
     # A deleted group in failsafe mode can remain for a long time, and needs no primary.
     if not (group.deleting and group.failsafe is not None):
@@ -449,7 +454,7 @@ def _sample_group(
         yield "coord_slots_without_primary", labels, count_without_primary(state, group, age_ms)
         yield from _sample_failsafe(state, group, described)
     newest = last_failover(state.history.get(group.name, ()))
-    if newest is not None:
+    if newest is not None and not group.lock:
         yield "coord_last_failover_seconds", labels, newest.delay_ms / 1000
     owning = [s for _, s in live if s.handle in owners]
     if owning:
@@ -467,7 +472,7 @@ def _sample_failsafe(
     state: State, group: Group, described: types_pb2.Group | None
 ) -> Iterator[Sample]:
     labels = (group.name,)
-    if group.spec.failsafe_ms:
+    if group.spec.failsafe_ms and not group.lock:
         yield "coord_failsafe_ready", labels, not why_exposed(state, group)
     if group.failsafe is not None:
         yield "coord_failsafe_waiting", labels, is_waiting(state, group)

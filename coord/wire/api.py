@@ -30,6 +30,7 @@ from coord.core.state import (
     Cause,
     Group,
     GroupSpec,
+    LockMode,
     Member,
     Opening,
     Pause,
@@ -123,6 +124,11 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         raise InvalidArgument(
             f"weight must be at most {WEIGHT_MAX}, not {request.weight}", field="weight"
         )
+    if request.lock not in tuple(LockMode):
+        raise InvalidArgument(
+            f"lock has the unknown value {request.lock}; is the client newer than this node?",
+            field="lock",
+        )
     # A token of the wrong length is treated like a wrong one: the session does not resume.
     resume = request.resume_token if len(request.resume_token) == SESSION_ID_BYTES else b""
     return Opening(
@@ -144,6 +150,7 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         host_clock=request.host_clock,
         reports_serving=request.reports_serving,
         resume=SessionId(resume),
+        lock=LockMode(request.lock),
     )
 
 
@@ -253,6 +260,7 @@ def group_to_proto(state: State, group: Group) -> types_pb2.Group:
         generation=group.generation,
         pause=None if group.pause is None else pause_to_proto(group.pause),
         deleting=group.deleting,
+        lock=group.lock,
         routers=[
             types_pb2.Router(id=router.id, address=router.address, protocol=router.protocol)
             for router in group.routers
@@ -317,6 +325,7 @@ def member_to_proto(member: Member, session: Session, slots: Sequence[int]) -> t
         drillable=session.drillable,
         witnessed=bool(session.witness),
         host_clock=session.host_clock,
+        lock=session.lock,
     )
 
 

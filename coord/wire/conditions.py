@@ -92,6 +92,8 @@ def assess_group(
         return Assessment(Condition.UNKNOWN, f"unknown: {cause}{continuing}")
     if group.failsafe.state == "waiting" and not group.deleting:
         return Assessment(Condition.NO_PRIMARY, "waiting for a former primary")
+    if group.lock:
+        return _assess_lock(group)
     vacant = [slot for slot in group.slots if not slot.owner]
     if vacant and not group.deleting:
         if not any(slot.term for slot in group.slots) and not any(m.role for m in group.members):
@@ -99,6 +101,10 @@ def assess_group(
         summary = "no primary" if group.spec.slots <= 1 else f"{len(vacant)} slots vacant"
         reason = vacant[0].vacant_because or "never assigned"
         return Assessment(Condition.NO_PRIMARY, f"{summary}: {reason}")
+    if not group.deleting and (
+        lock := next((m for m in group.members if m.lock and m.slots), None)
+    ):
+        return Assessment(Condition.NO_PRIMARY, f"no primary: {lock.id} holds a slot as a lock")
     if not group.deleting and (lines := describe_not_serving(group.slots)):
         expected = handover or group.condition == Condition.WARNING
         return Assessment(Condition.WARNING if expected else Condition.NO_PRIMARY, lines[0])
@@ -106,6 +112,21 @@ def assess_group(
         return Assessment(Condition.WARNING, warning)
     manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
     return Assessment(Condition.OK, "manual failover" if manual else "ok")
+
+
+def _assess_lock(group: types_pb2.Group) -> Assessment:
+    """The rule for manual mode is that of `coord.core.locks.awaits_operator`."""
+    crashed = any(slot.vacant_because in ("expired", "witnessed") for slot in group.slots)
+    if crashed and group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL and not group.deleting:
+        return Assessment(Condition.NO_PRIMARY, "its holder was lost, and failover is manual")
+    if warning := _main_warning(group):
+        return Assessment(Condition.WARNING, warning)
+    held = sum(bool(member.slots) for member in group.members)
+    if not held:
+        return Assessment(Condition.OK, "free")
+    summary = "held" if group.spec.slots <= 1 else f"{held} of {group.spec.slots} held"
+    waiting = len(group.members) - held
+    return Assessment(Condition.OK, f"{summary}, {waiting} waiting" if waiting else summary)
 
 
 def _main_warning(group: types_pb2.Group) -> str:
@@ -127,7 +148,7 @@ def _main_warning(group: types_pb2.Group) -> str:
 
 def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:
     """Whether this member would be granted a slot, and is fit to serve it."""
-    if member.state != "live" or member.ineligible or member.unfit:
+    if member.state != "live" or member.ineligible or member.unfit or member.lock:
         return False
     # Older nodes do not set `ineligible`.
     if member.nofailover or member.drained or member.health == types_pb2.HEALTH_FAILED:

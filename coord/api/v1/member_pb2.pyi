@@ -2,11 +2,21 @@ from coord.api.v1 import failsafe_pb2 as _failsafe_pb2
 from coord.api.v1 import types_pb2 as _types_pb2
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class LockMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    LOCK_MODE_UNSPECIFIED: _ClassVar[LockMode]
+    LOCK_MODE_WAIT: _ClassVar[LockMode]
+    LOCK_MODE_NO_WAIT: _ClassVar[LockMode]
+LOCK_MODE_UNSPECIFIED: LockMode
+LOCK_MODE_WAIT: LockMode
+LOCK_MODE_NO_WAIT: LockMode
 
 class SessionRequest(_message.Message):
     __slots__ = ("open", "beats", "released", "close", "failsafe", "handover")
@@ -49,7 +59,7 @@ class SessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving")
+    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving", "lock")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -75,6 +85,7 @@ class Open(_message.Message):
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     request_id: str
@@ -93,10 +104,11 @@ class Open(_message.Message):
     host_clock: str
     stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
     reports_serving: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ...) -> None: ...
+    lock: LockMode
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ..., lock: _Optional[_Union[LockMode, str]] = ...) -> None: ...
 
 class Opened(_message.Message):
-    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving")
+    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving", "lock")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +117,7 @@ class Opened(_message.Message):
     RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MAX_CLOCK_DRIFT_PPM_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     session_id: bytes
@@ -113,7 +126,8 @@ class Opened(_message.Message):
     resume_token: bytes
     max_clock_drift_ppm: int
     reports_serving: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ..., reports_serving: bool = ...) -> None: ...
+    lock: bool
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ..., reports_serving: bool = ..., lock: bool = ...) -> None: ...
 
 class OpenFailed(_message.Message):
     __slots__ = ("group", "member", "reason", "message", "request_id", "metadata")

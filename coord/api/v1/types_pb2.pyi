@@ -214,7 +214,7 @@ class Slot(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state")
+    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state", "lock")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -250,6 +250,7 @@ class Member(_message.Message):
     UNFIT_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     SLOT_STATE_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     id: str
     role: Role
     state: str
@@ -278,7 +279,8 @@ class Member(_message.Message):
     unfit: str
     host_clock: str
     slot_state: str
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ...) -> None: ...
+    lock: bool
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ..., lock: bool = ...) -> None: ...
 
 class Replication(_message.Message):
     __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")
@@ -309,7 +311,7 @@ class Pause(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers")
+    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers", "lock")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -324,6 +326,7 @@ class Group(_message.Message):
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -338,7 +341,8 @@ class Group(_message.Message):
     summary: str
     failsafe: FailsafeStatus
     routers: _containers.RepeatedCompositeFieldContainer[Router]
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ...) -> None: ...
+    lock: bool
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., lock: bool = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol")

@@ -121,6 +121,8 @@ def lock(
     match asyncio.run(run()):
         case Exited(code):
             click.get_current_context().exit(code)
+        case NotAcquired([], refusal) if refusal:
+            exit_with(NOT_ACQUIRED, f"{refusal}; the command was not started")
         case NotAcquired(others):
             exit_not_acquired(group, others)
         case Lost(reason):

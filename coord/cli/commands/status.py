@@ -132,12 +132,15 @@ def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, s
 def format_headline(response: admin_pb2.GetStatusResponse) -> str:
     up = sum(node.role != "unreachable" for node in response.nodes)
     leaders = join_names(node.name for node in response.nodes if node.role == "leader")
-    served = sum(all(map(is_served, group.slots)) for group in response.groups)
+    services = [group for group in response.groups if not group.lock]
+    served = sum(all(map(is_served, group.slots)) for group in services)
     parts = [
         f"{up} of {pluralize(len(response.nodes), 'node')} up",
         f"leader {leaders} (raft term {response.header.raft_term})" if leaders else "no leader",
-        f"{served} of {pluralize(len(response.groups), 'group')} with a primary",
+        f"{served} of {pluralize(len(services), 'group')} with a primary",
     ]
+    if locks := len(response.groups) - len(services):
+        parts[-1] = f"{parts[-1]}, " * bool(services) + pluralize(locks, "lock")
     if staleness := staleness_of(response):
         parts[-1] = "primaries unknown"
         if staleness.waiting_for:
@@ -231,7 +234,7 @@ def _format_group_row(
     eligible = sum(can_take_over(member, group) for member in standbys)
     primary: str | Cell
     if single_slot:
-        primary = group.slots[0].owner or Cell("nobody", BAD, bold=True)
+        primary = group.slots[0].owner or ("-" if group.lock else Cell("nobody", BAD, bold=True))
     else:
         primary = f"{pluralize(len(group.slots), 'slot')} on {pluralize(len(owners), 'member')}"
     lease = "-"
@@ -244,7 +247,9 @@ def _format_group_row(
         primary,
         str(max((slot.term for slot in group.slots), default=0) or "-"),
         lease,
-        "-" if staleness else Cell(f"{eligible} of {len(standbys)}", "" if eligible else WARN),
+        "-"
+        if staleness or group.lock
+        else Cell(f"{eligible} of {len(standbys)}", "" if eligible else WARN),
         format_duration(group.spec.objective) if milliseconds(group.spec.objective) else "-",
         Cell(summary, COLOURS[condition]),
     ]

@@ -67,6 +67,9 @@ class ChangeFormatter:
 
 def format_owners(group: types_pb2.Group) -> str:
     """Describe the current owners of a group's slots."""
+    if group.lock:
+        holders = [slot.owner for slot in group.slots if slot.owner]
+        return f"held by {', '.join(holders[:MAX_SLOTS_LISTED])}" if holders else "free"
     if len(group.slots) <= MAX_SLOTS_LISTED:
         return "; ".join(
             _format_owner(slot, single_slot=len(group.slots) == 1) for slot in group.slots
@@ -108,6 +111,10 @@ def format_differences(
         yield f"new settings (generation {group.generation})"
     old = {slot.index: slot for slot in before.slots}
     changed = [slot for slot in group.slots if slot != old.get(slot.index)]
+    if group.lock:
+        if [slot.owner for slot in group.slots] != [slot.owner for slot in before.slots]:
+            yield format_owners(group)
+        return
     for slot in changed[:MAX_SLOTS_LISTED]:
         previous = old.get(slot.index, types_pb2.Slot())
         if slot.moving_to and slot.moving_to != previous.moving_to:

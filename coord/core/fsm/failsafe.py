@@ -22,6 +22,8 @@ def report(txn: Transaction, command: ReportFailsafe) -> Outcome:
     record = group.failsafe
     if record is None:
         return rejected("Conflict", f"group '{group.name}' is not in failsafe mode")
+    if session.lock:
+        return rejected("Conflict", "a lock takes no part in failsafe mode")
     if not failsafe.has_room(state, record, session.member):
         return rejected("TooMuch", failsafe.why_ineligible(state, session))
     is_owner = group.slots[0].owner == session.handle

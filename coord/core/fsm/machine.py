@@ -55,10 +55,11 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed
-from coord.core.fsm import admin, configure, failsafe, restore, routers, serving, transfers
+from coord.core.fsm import admin, configure, failsafe, locks, restore, routers, serving, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
-from coord.core.state import REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State
+from coord.core.locks import is_left_over
+from coord.core.state import LOCK_LEVEL, REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State
 
 
 def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
@@ -95,6 +96,8 @@ def _apply_once(state: State, index: LogIndex, command: Command) -> list[Event]:
     txn = Transaction(state, index, getattr(command, "at_ms", 0))
     handler: Callable[[Transaction, Any], Outcome] = _HANDLERS[type(command)]
     outcome = replace(handler(txn, command), index=index)
+    if not outcome.error:
+        locks.grant_to_waiters(txn)
     events = txn.finish()
     if request_id:
         # Lineage writes are frequent and idempotent: they must not evict other requests' outcomes.
@@ -155,6 +158,10 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
         txn.state.settings = replace(txn.state.settings, cluster_uid=command.cluster_uid)
     if txn.state.feature_level < STOP_PROOF_LEVEL <= command.level:
         failsafe.upgrade_successors(txn.state)
+    if txn.state.feature_level < LOCK_LEVEL <= command.level:
+        for name, members in list(txn.state.members.items()):
+            if any(map(is_left_over, members.values())):
+                txn.note_lock_use(name)
     if command.level > txn.state.feature_level:
         txn.state.feature_level = command.level
         txn.events.append(NodesChanged(txn.state.roster))
@@ -163,7 +170,7 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
 
 _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     Found: admin.bootstrap,
-    Open: transfers.open_session,
+    Open: locks.open_any_session,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,
     SetHeirs: transfers.set_heirs,

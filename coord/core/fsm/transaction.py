@@ -8,7 +8,7 @@ them back once, with one transition per group.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from coord.core import failsafe, history
+from coord.core import failsafe, history, locks
 from coord.core.audit import append_entry
 from coord.core.commands import Reasoning
 from coord.core.events import (
@@ -36,6 +36,7 @@ from coord.core.state import (
     DEPARTED_KEPT,
     GRANT_RULES_LEVEL,
     LINEAGE_LEVEL,
+    LOCK_LEVEL,
     MOVES_RECORDED,
     Audit,
     Cause,
@@ -67,7 +68,10 @@ class Transaction:
         self.reasons: dict[GroupName, Reasoning] = {}
         self.successors: dict[Handle, Handle] = {}
         """Maps each session that ended in this entry to the queued session that replaced it."""
+        self.ended_locks: dict[Handle, GroupName] = {}
+        """The lock sessions that ended in this entry."""
         self._slots: dict[GroupName, list[Slot]] = {}
+        self._vacated: dict[tuple[GroupName, SlotIndex], Cause] = {}
         self._before: dict[GroupName, dict[SlotIndex, Slot]] = {}
         self._causes: dict[GroupName, Cause] = {}
         self._changed_groups: dict[GroupName, None] = {}
@@ -96,6 +100,7 @@ class Transaction:
         if old is None:
             return
         self._causes.setdefault(group, cause)
+        self._vacated[group, slot] = cause
         if old.starting:
             self._unserved.setdefault(group, {})[slot] = cause
         keep_request = self.state.feature_level >= GRANT_RULES_LEVEL
@@ -137,7 +142,7 @@ class Transaction:
                 not_serving=bool(session.not_serving),
             ),
         )
-        if record := state.groups[group].failsafe:
+        if (record := state.groups[group].failsafe) and not session.lock:
             self.put_failsafe(group, replace(record, armed=True))
         return term
 
@@ -176,6 +181,7 @@ class Transaction:
             drillable=opening.drillable,
             host_clock=opening.host_clock,
             reports_serving=opening.reports_serving,
+            lock=bool(opening.lock),
             ttl_ms=min(lease_ms, state.settings.lease_max_ms),
             drift_ppm=state.settings.drift_ppm,
             opened_index=self.index,
@@ -194,6 +200,10 @@ class Transaction:
             zone=session.zone,
             region=session.region,
         )
+        if session.lock:
+            self.note_lock_use(group.name)
+        elif group.lock:
+            state.groups[group.name] = replace(group, lock=False)
         self.events.append(Opened(session))
         self.group_changed(opening.group)
         return session
@@ -202,6 +212,7 @@ class Transaction:
         """Ends a session, vacates its slots, and opens the member's queued session if there is
         one."""
         state = self.state
+        is_use = session.lock and locks.is_use(state, state.members[session.group][session.member])
         del state.sessions[session.handle]
         state.handles.pop(session.id, None)
         state.renewed.pop(session.handle, None)
@@ -224,14 +235,33 @@ class Transaction:
             ended_at_ms=self.at_ms,
             ended_cause=cause,
         )
+        if session.lock:
+            self.ended_locks[session.handle] = session.group
         if group.deleting:
             return
-        if member.removing:
+        if member.removing or (is_use and queued is None):
             del members[session.member]
         elif queued is not None and queued.id not in state.handles:
             self.successors[session.handle] = self.open(queued).handle
+        elif state.feature_level >= LOCK_LEVEL and locks.is_unmarked_use(session):
+            self.note_lock_use(session.group)
         else:
             self._forget_departed(session.group)
+
+    def note_lock_use(self, name: GroupName) -> None:
+        """Makes this a lock group unless a service uses it, and drops what earlier uses left."""
+        state, group = self.state, self.state.groups[name]
+        if group.lock:
+            return
+        has_service = bool(group.data)
+        for member in list(state.members[name].values()):
+            if locks.is_left_over(member):
+                del state.mutable_members(name)[member.id]
+            else:
+                has_service = has_service or not locks.is_use(state, member)
+        if not has_service:
+            state.groups[name] = replace(group, lock=True)
+        self.group_changed(name)
 
     def _end_in_failsafe(self, record: Failsafe, session: Session, cause: Cause) -> None:
         slot = self.slots(session.group)[0]
@@ -263,6 +293,10 @@ class Transaction:
 
     def group_changed(self, group: GroupName) -> None:
         self._changed_groups[group] = None
+
+    @property
+    def changed_groups(self) -> list[GroupName]:
+        return list(self._changed_groups)
 
     def audit(self, actor: str, action: str, target: str, outcome: str = "done") -> None:
         entry = Audit(
@@ -325,14 +359,10 @@ class Transaction:
         self, group: GroupName, before: dict[SlotIndex, Slot], slots: list[Slot]
     ) -> None:
         moves = [
-            Move(
-                slot=slot,
-                term=slots[slot].term if slots[slot].owner != NO_SESSION else Term(0),
-                old=old.last_member if old.owner != NO_SESSION else MemberId(""),
-                new=slots[slot].last_member if slots[slot].owner != NO_SESSION else MemberId(""),
-            )
+            move
             for slot, old in before.items()
             if _is_move(old, slots[slot])
+            and (move := self._recorded_move(group, slot, old, slots[slot]))
         ]
         if not moves:
             return
@@ -356,6 +386,25 @@ class Transaction:
         past = self.state.history.get(group, ())
         self.state.history[group] = history.append_transition(past, transition)
         self.events.append(Moved(transition))
+
+    def _recorded_move(
+        self, group: GroupName, slot: SlotIndex, old: Slot, new: Slot
+    ) -> Move | None:
+        """Of what locks do among themselves, only an operator's move and a lost lease are recorded.
+        The latter has no successor, so that it counts as no failover."""
+        owner = self.state.sessions.get(new.owner)
+        from_service = old.owner != NO_SESSION and old.owner not in self.ended_locks
+        to_service = owner is not None and not owner.lock
+        if not (from_service or to_service or old.request or new.forced):
+            if self._vacated.get((group, slot), Cause.CLOSED) in (Cause.CLOSED, Cause.RELEASED):
+                return None
+            new = Slot()
+        return Move(
+            slot=slot,
+            term=new.term if new.owner != NO_SESSION else Term(0),
+            old=old.last_member if old.owner != NO_SESSION else MemberId(""),
+            new=new.last_member if new.owner != NO_SESSION else MemberId(""),
+        )
 
 
 def _is_move(old: Slot, new: Slot) -> bool:

@@ -21,6 +21,7 @@ from coord.core.state import (
     UNKNOWN_HEIRS,
     Cause,
     Group,
+    Member,
     Outcome,
     ReleaseRequest,
     Session,
@@ -108,7 +109,10 @@ def transfer(txn: Transaction, command: Transfer) -> Outcome:
         slot = txn.slot(session.group, release.slot) if session else None
         if session and slot and (slot.owner, slot.term) == (release.handle, release.term):
             cause = slot.release.cause if slot.release else Cause.RELEASED
-            txn.vacate(session.group, release.slot, cause)
+            if session.lock:
+                txn.end(session, cause)
+            else:
+                txn.vacate(session.group, release.slot, cause)
     for ending in command.endings:
         session = state.sessions.get(ending.handle)
         if session is None:
@@ -178,7 +182,7 @@ def why_ineligible_by_state(
     """The part of `ranking.why_ineligible` that apply can check, for a session that has `load`
     slots. With `forced`, only the rules that an operator cannot override. With `asserted`,
     the operator also declares every earlier primary dead."""
-    member = state.members[session.group][session.member]
+    member = state.members[session.group].get(session.member) or Member(id=session.member)
     if session.refused:
         return f"its session is refused ({session.refused})"
     if member.removing:
@@ -200,6 +204,11 @@ def why_ineligible_by_state(
     if session.nofailover:
         return "it asked never to become primary (nofailover)"
     return ""
+
+
+def must_hold(group: Group, cause: Cause) -> bool:
+    """Whether `hold` delays the next grant, because only a timeout shows that the owner stopped."""
+    return bool(group.spec.hold_ms) and cause in (Cause.EXPIRED, Cause.RESTORED)
 
 
 def at_capacity(session: Session, load: int) -> bool:

@@ -7,10 +7,10 @@ Planning a handover, granting and explaining all use `rank_for` (which members a
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from coord.core import failsafe
+from coord.core import failsafe, locks
 from coord.core.commands import Grant
-from coord.core.fsm.transfers import at_capacity, count_slots
-from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
+from coord.core.fsm.transfers import at_capacity, count_slots, must_hold
+from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, Term, WallMs
 from coord.core.planning.not_serving import may_replace
 from coord.core.planning.placement import Recipient, spread
 from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
@@ -254,7 +254,15 @@ class _Assignment:
         return True
 
     def _distribute(self, indexes: list[SlotIndex]) -> None:
-        group = self._group
+        group, accepted = self._group, self._ranking.accepted
+        if accepted and all(session.lock for session in accepted):
+            holders = {slot.owner for slot in group.slots}
+            waiters = sorted(
+                (s for s in accepted if s.handle not in holders), key=lambda s: s.handle
+            )
+            for index, session in zip(indexes, waiters, strict=False):
+                self._grant(index, session)
+            return
         if group.spec.by_progress:
             for candidate in self._ranking.candidates.values():
                 if candidate.awaiting_report and not candidate.silent:
@@ -297,9 +305,27 @@ def awaited_successor(view: View, group: Group) -> Session | None:
     return session if is_awaited else None
 
 
-def must_hold(group: Group, cause: Cause) -> bool:
-    """Whether `hold` delays the next grant, because only a timeout shows that the owner stopped."""
-    return bool(group.spec.hold_ms) and cause in (Cause.EXPIRED, Cause.RESTORED)
+def hold_left_ms(view: View, group: Group, index: SlotIndex) -> int:
+    """For how much longer `hold` delays the grant of this vacant slot."""
+    if not must_hold(group, group.slots[index].vacant_cause):
+        return 0
+    if group.name in view.former_since_ms:  # The hold starts when the former primary has stopped.
+        return group.spec.hold_ms
+    now_ms = view.leases.now_ms
+    return max(0, view.vacant_ms.get((group.name, index), now_ms) + group.spec.hold_ms - now_ms)
+
+
+def ended_holds(view: View, group: Group) -> tuple[Term, ...]:
+    """The value of `Open.holds_ended`."""
+    if view.state.quiet_ms or (group.failsafe and group.failsafe.former_term):
+        return ()
+    return tuple(
+        slot.term
+        for index, slot in enumerate(group.slots)
+        if slot.owner == NO_SESSION
+        and must_hold(group, slot.vacant_cause)
+        and not hold_left_ms(view, group, SlotIndex(index))
+    )
 
 
 def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
@@ -318,6 +344,8 @@ def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
         return f"the group is paused ({group.pause.reason or 'no reason given'})"
     if slot.term == 0:
         return ""  # The first grant is not a failover.
+    if group.lock and not locks.awaits_operator(group, cause):
+        return ""
     if group.spec.failover == FailoverMode.MANUAL:
         return f"the group is in manual mode; run: {failover_command(group)}"
     limit = group.spec.max_failovers

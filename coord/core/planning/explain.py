@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from coord.core import failsafe
+from coord.core import failsafe, locks
+from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import expiry_wait_ms
 from coord.core.planning.assignment import (
@@ -11,7 +12,6 @@ from coord.core.planning.assignment import (
     Choice,
     choose,
     failover_command,
-    must_hold,
     rank_for,
     why_blocked,
     why_blocked_by_restore,
@@ -65,7 +65,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     """Explains a group. `what_if` is "lose MEMBER", "lose zone Z" or "lose region R". If it is
     empty, the question is what happens if the primary crashes."""
     group = get_group(view, name)
-    if all(slot.term == 0 for slot in group.slots):
+    if all(slot.term == 0 for slot in group.slots) and not group.lock:
         summary = [f"{group.name}: no member has been primary yet."]
     else:
         summary = [_describe_slot(view, group, index) for index in range(min(len(group.slots), 8))]
@@ -77,13 +77,16 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     if view.state.quiet_ms:
         summary.append(f"The wait after the restore can be ended: {END_RESTORE_WAIT}")
     summary += _describe_serve_timeout(group)
-    summary += _describe_failsafe(view, group)
+    if not group.lock or is_waiting(view.state, group):
+        summary += _describe_failsafe(view, group)
     lost = _find_lost_sessions(view, group, what_if)
     affected = [SlotIndex(index) for index, slot in enumerate(group.slots) if slot.owner in lost]
     ranking = rank_for(view, group, affected or _vacant_slots(group) or [SlotIndex(0)], lost)
     choice = choose(view, group, dict.fromkeys(affected[:SLOTS_TRIED], Cause.EXPIRED), without=lost)
     successor = view.state.sessions[choice.grants[0].to].member if choice.grants else ""
-    question = f"we {what_if}" if what_if else "its primary crashed"
+    question = (
+        f"we {what_if}" if what_if else f"its {'holder' if group.lock else 'primary'} crashed"
+    )
     blocker = ""
     if affected and not successor:
         blocker = why_blocked(view, group, group.slots[affected[0]], Cause.EXPIRED)
@@ -94,6 +97,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     elif blocker:
         obstacle = f"If {question}: there would be no automatic failover: {blocker}."
         summary.append(obstacle)
+    elif not successor and group.lock:
+        summary.append(f"If {question}: the lock would be free when its lease has expired.")
     elif not successor:
         why = choice.waiting if ranking.eligible else "no member is fit to take over"
         obstacle = f"If {question}: {why}."
@@ -227,7 +232,10 @@ def _vacant_slots(group: Group) -> list[SlotIndex]:
 
 
 def _propose_successor(view: View, group: Group) -> str:
-    vacant = _vacant_slots(group)[:1]
+    vacant = _vacant_slots(group)
+    if group.lock:
+        vacant = [i for i in vacant if locks.awaits_operator(group, group.slots[i].vacant_cause)]
+    vacant = vacant[:1]
     if not vacant:
         return ""
     if blocker := why_blocked_by_restore(view, group):
@@ -311,6 +319,8 @@ def _why_stays(view: View, group: Group, other: Session) -> str:
     owner = view.state.sessions.get(group.slots[0].owner)
     if owner is None:
         return "The slot has no owner."
+    if owner.lock:
+        return f"{owner.member} keeps the lock until it releases it."
     if len(group.slots) > 1:
         return "Slots are distributed by weight and capacity."
     if other.priority > owner.priority:
@@ -360,8 +370,11 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
     if owner is not None:
         why = f" ({granting.evidence})" if granting and granting.evidence else ""
         moving = f"; being handed over to {slot.release.to or 'another'}" if slot.release else ""
-        line = f"{label}: {owner.member} is primary under term {slot.term}{why}{moving}."
+        role = "holds the lock" if owner.lock else "is primary"
+        line = f"{label}: {owner.member} {role} under term {slot.term}{why}{moving}."
         return line if owner_serves(slot) else f"{line} {_describe_not_serving(slot, owner)}"
+    if group.lock and not locks.awaits_operator(group, slot.vacant_cause):
+        return f"{label}: nobody holds the lock."
     if slot.term == 0:
         return f"{label}: no member has been primary yet."
     if is_waiting(view.state, group):

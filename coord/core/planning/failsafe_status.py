@@ -69,7 +69,7 @@ def list_unregistered(state: State, group: Group, wall_ms: int) -> list[Session]
     return [
         session
         for session in _live_sessions(state, group)
-        if not failsafe.is_registered(record, session)
+        if not (session.lock or failsafe.is_registered(record, session))
         and not _is_registering(state, record, session, wall_ms)
     ]
 

@@ -4,7 +4,7 @@ The reasons, in order: the group is deleted or has fewer slots, the member is re
 the owner has not served for too long, it is unhealthy and a healthier standby exists, a member of
 higher priority is back (failback), the load is uneven. Except for a removal, an owner is asked only
 if another member would be granted the slot now. A drain and a failback also wait until that member
-has caught up.
+has caught up. Only a removal takes a slot from a lock.
 """
 
 from collections.abc import Sequence
@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.fsm.transfers import drained_place, is_eligible
 from coord.core.ids import NO_SESSION, Handle, MemberId, MonoMs, SlotIndex, Term
+from coord.core.locks import is_held_by_lock
 from coord.core.planning import not_serving
 from coord.core.planning.assignment import choose, rank_for, why_blocked
 from coord.core.planning.catch_up import why_behind
@@ -65,13 +66,13 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
         return None, None  # One round at a time, so that each sees the result of the last.
     if (proposal := _plan_removal(view, group)) is not None:
         return proposal, None
-    if group.slots[0].release:
+    if group.slots[0].release or group.lock:
         return None, None
     proposal, drain_ms = _plan_drain(view, group, timers, drain_queue)
     if proposal or group.pause or group.spec.failover == FailoverMode.MANUAL:
         return proposal, drain_ms
     owned = [slot for slot in group.slots if slot.owner != NO_SESSION]
-    if not owned:
+    if all(is_held_by_lock(view.state, slot) for slot in owned):
         return None, drain_ms
     if why_blocked(view, group, owned[0], Cause.NONE):
         return None, POLL_MS
@@ -183,7 +184,7 @@ def _plan_drain(view: View, group: Group, timers: Timers, drain_queue: DrainQueu
         session = state.sessions[handle]
         member = state.members[group.name][session.member]
         place = drained_place(state, session)
-        if not member.drained and not place:
+        if session.lock or not (member.drained or place):
             continue
         since_ms = previous[1] if previous and previous[0] == handle else view.leases.now_ms
         timers.drained = (handle, since_ms)
@@ -295,7 +296,8 @@ def _failback(
 def _rebalance(view: View, group: Group) -> Plan:
     """Active-active: moves slots from members above their share to members below it."""
     # Ranked without their loads: a member at its capacity has a share, too.
-    candidates = view.candidates(group)
+    holders = frozenset(slot.owner for slot in group.slots if is_held_by_lock(view.state, slot))
+    candidates = view.candidates(group, holders)
     ranking = rank(view.state, group, candidates, max_progress=view.max_progress(group))
     healthy = [c for c in ranking.eligible if c.report.health == HEALTHY]
     if any(c.awaiting_report for c in healthy):
@@ -304,7 +306,8 @@ def _rebalance(view: View, group: Group) -> Plan:
     ready = [c for c in mature if not _is_uncertain(view, c) and _may_serve(c)]
     slots_of: dict[Handle, list[SlotIndex]] = {}
     for index, slot in enumerate(group.slots):
-        slots_of.setdefault(slot.owner, []).append(SlotIndex(index))
+        if slot.owner not in holders:
+            slots_of.setdefault(slot.owner, []).append(SlotIndex(index))
     recipients = [Recipient(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
     # An owner that is healthy and eligible, but not ready, keeps its slots and gets no more.
     stranded = [

@@ -37,6 +37,7 @@ from coord.core.events import (
     SlotsChanged,
     TakenOver,
 )
+from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.planning import moves, not_serving, routers
 from coord.core.planning.assignment import (
@@ -44,7 +45,6 @@ from coord.core.planning.assignment import (
     Choice,
     awaited_successor,
     choose,
-    must_hold,
 )
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
@@ -398,6 +398,8 @@ class Planner:
         grantable = {slot: cause for slot, cause in free.items() if slot < group.spec.slots}
         if group.deleting or not grantable:
             return Choice(waiting="the slot is being removed")
+        if group.lock and not any(group.slots[slot].release for slot in grantable):
+            return Choice()  # Apply knows who is waiting by then.
         return choose(view, group, grantable, ended=ended)
 
     # ---- one group ----
@@ -499,14 +501,14 @@ class Planner:
                 continue
             free[SlotIndex(index)] = slot.vacant_cause or Cause.VACANT
             since_ms = min(since_ms, vacant_ms)
-        if not free:
+        if not free or (group.lock and not view.state.members[group.name]):
             return []
         choice = choose(view, group, free)
         if not choice.grants:
             awaiting = any(candidate.awaiting_report for candidate in view.candidates(group))
             if awaiting or awaited_successor(view, group):
                 self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
-            elif group.spec.max_failovers:
+            elif group.spec.max_failovers and not group.lock:
                 self._wake_at(MonoMs(now_ms + 1000), group.name)
             return []
         moved = [
@@ -553,6 +555,8 @@ def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:
 
 def _describe_grants(view: View, command: Transfer) -> str:
     """Describes the grants for the log, such as "slot 0 to gateway-2"."""
+    if not command.grants and any(view.state.groups[r.group].lock for r in command.reasons):
+        return "it no longer holds the lock"
     if not command.grants:
         waiting = next((r.evidence for r in command.reasons), "nothing to grant")
         return f"no successor ({waiting})"

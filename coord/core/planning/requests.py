@@ -9,7 +9,7 @@ from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, MemberId, MonoMs, SlotIndex
-from coord.core.planning.assignment import choose, failover_command, must_hold, rank_for
+from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
 from coord.core.planning.catch_up import why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
@@ -84,11 +84,8 @@ def _check_grantable(
 
 
 def _check_hold(view: View, group: Group, index: SlotIndex) -> None:
-    slot, now_ms = group.slots[index], view.leases.now_ms
-    left_ms = view.vacant_ms.get((group.name, index), now_ms) + group.spec.hold_ms - now_ms
-    if group.name in view.former_since_ms:  # The hold starts when the former primary has stopped.
-        left_ms = group.spec.hold_ms
-    if must_hold(group, slot.vacant_cause) and left_ms > 0:
+    slot = group.slots[index]
+    if left_ms := hold_left_ms(view, group, index):
         raise Conflict(
             f"the hold of group '{group.name}' lasts another {left_ms} ms; try again then, or add "
             f"--now if {slot.last_member} has certainly stopped",

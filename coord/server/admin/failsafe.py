@@ -17,9 +17,9 @@ STALE = FailsafeStatus(Readiness.UNKNOWN, "its last primary may be continuing wi
 def failsafe_to_proto(
     coordinator: Coordinator, group: Group, wall_ms: int, *, stale: bool
 ) -> types_pb2.FailsafeStatus | None:
-    """None if the group is not in failsafe mode."""
+    """None if the group is not in failsafe mode, or only locks use it."""
     state, record = coordinator.state, group.failsafe
-    if record is None:
+    if record is None or (group.lock and not record.former_term):
         return None
     if stale:
         status = STALE

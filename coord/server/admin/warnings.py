@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core import failsafe
+from coord.core import failsafe, locks
 from coord.core.cluster_time import TOLERANCE_MS, WITHOUT_STEPS, Timeline
 from coord.core.ids import NO_SESSION, WallMs
 from coord.core.planning.assignment import failover_command, recent_failovers
@@ -44,7 +44,11 @@ def group_warnings(
         return waiting or ["being deleted: its owners were asked to release"]
     age_ms = partial(timeline.age_ms, now_ms=WallMs(wall_ms))
     recent = recent_failovers(state, group, age_ms)
-    vacancy = _vacancy_warnings(state, group, recent, proposal)
+    if group.lock:
+        vacancy = _lock_warnings(state, group, proposal)
+    else:
+        vacancy = _vacancy_warnings(state, group, recent, proposal)
+    members = [member for member in members if not member.lock]
     if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
         vacancy = []  # The old primary may still be running, and other remedies would be refused.
     warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
@@ -57,7 +61,7 @@ def group_warnings(
         why = f" ({group.pause.reason})" if group.pause.reason else ""
         warnings.append(f"paused{why}: no automatic transition{until}")
     warnings += _health_warnings(members)
-    warnings += _objective_warnings(state, group)
+    warnings += [] if group.lock else _objective_warnings(state, group)
     warnings += _drill_warnings(state, group, wall_ms)
     return warnings
 
@@ -99,6 +103,21 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
             f"limit: the next one waits for an operator"
         )
     return warnings
+
+
+def _lock_warnings(state: State, group: Group, proposal: str) -> list[str]:
+    """Why a lock that nobody holds cannot be acquired."""
+    if state.quiet_ms:
+        return ["not granted yet: after a restore, the lost cluster's leases must expire first"]
+    for index, slot in enumerate(group.slots):
+        if slot.owner == NO_SESSION and locks.awaits_operator(group, slot.vacant_cause):
+            remedy = (
+                proposal
+                if state.members[group.name]
+                else f"start a caller that waits, then run: {failover_command(group, index)}"
+            )
+            return [f"{slot.last_member} lost the lock, and failover is manual; {remedy}"]
+    return []
 
 
 def _address_warnings(group: Group, members: Sequence[types_pb2.Member]) -> list[str]:

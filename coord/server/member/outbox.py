@@ -300,6 +300,7 @@ def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
         heartbeat=duration_to_proto(min(heartbeat_ms or third_ms, third_ms)),
         max_clock_drift_ppm=session.drift_ppm,
         reports_serving=session.reports_serving,
+        lock=session.lock,
     )
 
 

@@ -54,7 +54,7 @@ class RoleEncoder:
                 routed = group_slots[ROUTED_SLOT]
                 if routed.owner == session.handle and routed.release and routed.release.preparing:
                     message.prepare_timeout.CopyFrom(duration_to_proto(PREPARE_TIMEOUT_MS))
-            if slots.group.failsafe is not None:
+            if slots.group.failsafe is not None and not session.lock:
                 state = self._coordinator.state
                 message.failsafe.CopyFrom(failsafe.roles_to_proto(state, slots.group, session))
         return message

@@ -34,6 +34,7 @@ from coord.core.state import (
     Cause,
     Group,
     Lineage,
+    LockMode,
     Opening,
     Session,
     State,
@@ -109,6 +110,8 @@ class SessionCommands:
             outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         except AlreadyExists as refusal:
             raise with_lease(refusal, self._coordinator.state, opening) from None
+        except Conflict as refusal:
+            raise with_holder(refusal, self._coordinator.state, opening) from None
         state = self._coordinator.state
         if outcome.handle != NO_SESSION:
             session = state.sessions.get(outcome.handle)
@@ -366,6 +369,15 @@ def with_lease(refusal: AlreadyExists, state: State, opening: Opening) -> Alread
     outcome in the log has no facts."""
     live = state.session_of(opening.group, opening.member)
     return AlreadyExists(refusal.message, **refusal.facts, lease_ms=live.ttl_ms if live else 0)
+
+
+def with_holder(refusal: Conflict, state: State, opening: Opening) -> Conflict:
+    """For a lock that was not free, adds a member that holds it now, if any does."""
+    if opening.lock != LockMode.NO_WAIT:
+        return refusal
+    group = state.groups.get(opening.group)
+    holders = (slot.last_member for slot in (group.slots if group else ()) if slot.owner)
+    return Conflict(refusal.message, **refusal.facts, holder=next(holders, ""))
 
 
 def is_same_process(existing: Opening | Session, opening: Opening) -> bool:

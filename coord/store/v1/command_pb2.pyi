@@ -107,14 +107,16 @@ class Barrier(_message.Message):
     def __init__(self, tokens: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("request_id", "opening", "at_ms")
+    __slots__ = ("request_id", "opening", "at_ms", "holds_ended")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     OPENING_FIELD_NUMBER: _ClassVar[int]
     AT_MS_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_ENDED_FIELD_NUMBER: _ClassVar[int]
     request_id: str
     opening: _record_pb2.Opening
     at_ms: int
-    def __init__(self, request_id: _Optional[str] = ..., opening: _Optional[_Union[_record_pb2.Opening, _Mapping]] = ..., at_ms: _Optional[int] = ...) -> None: ...
+    holds_ended: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, request_id: _Optional[str] = ..., opening: _Optional[_Union[_record_pb2.Opening, _Mapping]] = ..., at_ms: _Optional[int] = ..., holds_ended: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Taken(_message.Message):
     __slots__ = ("handle", "slot", "term", "delay_ms")

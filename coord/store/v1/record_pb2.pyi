@@ -128,7 +128,7 @@ class Label(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
 
 class Session(_message.Message):
-    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock", "reports_serving", "not_serving", "not_serving_since_ms")
+    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock", "reports_serving", "not_serving", "not_serving_since_ms", "lock")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +154,7 @@ class Session(_message.Message):
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     handle: int
     id: bytes
     group: str
@@ -179,10 +180,11 @@ class Session(_message.Message):
     reports_serving: bool
     not_serving: str
     not_serving_since_ms: int
-    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ...) -> None: ...
+    lock: bool
+    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ..., lock: bool = ...) -> None: ...
 
 class Opening(_message.Message):
-    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving")
+    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving", "lock")
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -201,6 +203,7 @@ class Opening(_message.Message):
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     group: str
     member: str
@@ -219,7 +222,8 @@ class Opening(_message.Message):
     identity: str
     host_clock: str
     reports_serving: bool
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ...) -> None: ...
+    lock: int
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., lock: _Optional[int] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing", "passed_over_at_ms", "passed_over_ms")
@@ -318,7 +322,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., starting: _Optional[int] = ..., unserved_ms: _Optional[int] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms")
+    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms", "lock")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -334,6 +338,7 @@ class Group(_message.Message):
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
     SLOWEST_START_MS_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -349,7 +354,8 @@ class Group(_message.Message):
     failsafe: Failsafe
     routers: _containers.RepeatedCompositeFieldContainer[Router]
     slowest_start_ms: int
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., slowest_start_ms: _Optional[int] = ...) -> None: ...
+    lock: bool
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., slowest_start_ms: _Optional[int] = ..., lock: bool = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol")

@@ -72,7 +72,7 @@ export function summarize(group) {
   if (stateOf(group) === "idle") return group.summary;
   const [first, ...more] = warningsOf(group);
   if (first) return more.length ? `${first}, and ${more.length} more` : first;
-  if (stateOf(group) !== "ok") return group.summary;
+  if (stateOf(group) !== "ok" || group.lock) return group.summary;
   if (group.spec.slots > 1) return plural(live(group).length, "member");
   const ready = live(group).filter((member) => !member.slots.length && !member.ineligible);
   return `${plural(ready.length, "standby", "standbys")} ready`;

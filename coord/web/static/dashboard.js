@@ -46,14 +46,15 @@ const staleHeadline = (latest) => ({
 });
 
 function connectedHeadline(latest, all, vacantGroups) {
-  // A group that has never had a member is not counted; its row says so.
-  const groups = all.filter((group) => stateOf(group) !== "idle");
+  // A lock, or a group that has never had a member, is not counted; its row says so.
+  const groups = all.filter((group) => stateOf(group) !== "idle" && !group.lock);
   let title = `All ${groups.length} groups have a primary`;
   if (!all.length) title = "No groups yet";
-  else if (!groups.length) title = "No members yet";
   else if (vacantGroups.length > 1)
     title = `${vacantGroups.length} of ${all.length} groups have no primary`;
   else if (vacantGroups.length) title = `${vacantGroups[0].name} has no primary`;
+  else if (!groups.length)
+    title = all.some((group) => group.lock) ? "Only locks are in use" : "No members yet";
   else if (groups.length === 2) title = "Both groups have a primary";
   else if (groups.length === 1) title = `${groups[0].name} has a primary`;
   const up = latest.nodes.filter((node) => node.role !== "unreachable").length;

@@ -114,6 +114,7 @@ function primary(group) {
   if (group.spec.slots > 1) return shares(group, owning);
   const [owner] = owning;
   if (owner) return [html("span.who", owner.id, tags(group, owner)), lease(group, owner)];
+  if (group.lock) return html("span.who.dim", "nobody");
   return html("span.who.nobody", stateOf(group) === "idle" ? "nobody yet" : "nobody");
 }
 
@@ -151,6 +152,7 @@ function shares(group, owning) {
 function memberTable(group, explanation) {
   let last = "If the primary fails";
   if (group.spec.slots > 1) last = "Health";
+  else if (group.lock) last = "Order";
   else if (vacant(group).length) last = "Eligible";
   const titles = compact([
     ...["Member", "Role", "Lease left", "Zone"],
@@ -212,6 +214,7 @@ function memberRow(group, member, explanation) {
 function roleOf(group, member) {
   if (!isCurrent() && live(group).includes(member))
     return member.slots.length ? "Was primary" : "Was standby";
+  if (member.lock) return member.slots.length ? html("strong", "Holder") : "Waiting";
   if (member.slots.length && group.spec.slots > 1) return plural(member.slots.length, "slot");
   if (member.slots.length) return html("strong", "Primary");
   return { left: "Left", lost: "Lost" }[member.state] ?? "Standby";

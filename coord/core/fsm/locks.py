@@ -1,0 +1,116 @@
+"""Grants slots to lock sessions in the entry that opens a session or frees a slot.
+
+So a use costs two commits, and of several callers that do not wait exactly one wins. Apply has no
+clock and knows no reports. The planner therefore grants what depends on those: a slot after its
+`hold`, or one that the members of a service compete for.
+
+The messages here are stored in the replicated state and cannot be reworded (see `coord.core.fsm`).
+"""
+
+from collections import Counter
+from collections.abc import Container
+from dataclasses import replace
+
+from coord.core import locks
+from coord.core.commands import Open
+from coord.core.fsm.transaction import Transaction, rejected
+from coord.core.fsm.transfers import must_hold, open_session, why_ineligible_by_state
+from coord.core.ids import NO_SESSION, GroupName, SlotIndex, Term
+from coord.core.state import FailoverMode, Group, LockMode, Opening, Outcome, Session, Slot
+
+
+def open_any_session(txn: Transaction, command: Open) -> Outcome:
+    """Handles `Open`, for a lock or for a member of a service."""
+    opening = locks.normalize(txn.state, command.opening)
+    group = txn.state.groups.get(opening.group)
+    may_be_refused = opening.lock == LockMode.NO_WAIT and group and not group.deleting
+    if may_be_refused and (reason := _why_not_free(txn, opening, command.holds_ended)):
+        return rejected("Conflict", f"the lock '{opening.group}' is not free: {reason}")
+    outcome = open_session(txn, replace(command, opening=opening))
+    if opening.lock and not outcome.error:
+        _grant_free_slots(txn, opening.group, command.holds_ended)
+    return outcome
+
+
+def grant_to_waiters(txn: Transaction) -> None:
+    """Runs after every command."""
+    for name in txn.changed_groups:
+        group = txn.state.groups.get(name)
+        if group is not None and (group.lock or name in txn.ended_locks.values()):
+            _grant_free_slots(txn, name, ())
+
+
+def _grant_free_slots(txn: Transaction, name: GroupName, holds_ended: Container[Term]) -> None:
+    group = txn.state.groups[name]
+    if _why_closed(txn, group) or not (free := _free_slots(txn, group, holds_ended)):
+        return
+    waiters = _waiters(txn, group)
+    if all(session.lock for session in waiters):
+        for index, session in zip(free, waiters, strict=False):
+            txn.grant(name, index, session)
+
+
+def _why_not_free(txn: Transaction, opening: Opening, holds_ended: Container[Term]) -> str:
+    """Why `_grant_free_slots` would grant nothing to this session. Empty if it would."""
+    state, group = txn.state, txn.state.groups[opening.group]
+    slots = group.slots[: group.spec.slots]
+    vacant = [slot for slot in slots if slot.owner == NO_SESSION]
+    if not vacant:
+        return f"it is held by {slots[0].last_member}"
+    session = Session(
+        handle=NO_SESSION,
+        id=opening.id,
+        group=opening.group,
+        member=opening.member,
+        zone=opening.zone,
+        region=opening.region,
+        lock=True,
+    )
+    if reason := _why_closed(txn, group):
+        return reason
+    if reason := why_ineligible_by_state(state, session):
+        return f"this caller is not eligible, because {reason}"
+    free, waiters = _free_slots(txn, group, holds_ended), _waiters(txn, group)
+    if not free:
+        return _why_reserved(group, vacant[0], holds_ended)
+    ahead = waiters if len(waiters) >= len(free) else [one for one in waiters if not one.lock]
+    return f"{ahead[0].member} is waiting for it" if ahead else ""
+
+
+def _why_closed(txn: Transaction, group: Group) -> str:
+    if group.deleting:
+        return "the group is being deleted"
+    if txn.state.quiet_ms:
+        return "after a restore, the old cluster's leases must expire first"
+    if group.pause is not None:
+        return f"the group is paused; end that with: coordctl resume {group.name}"
+    if group.spec.max_lag and group.progress and not group.lock:
+        return "the group has a max_lag, and a lock reports no progress"
+    return ""
+
+
+def _why_reserved(group: Group, slot: Slot, holds_ended: Container[Term]) -> str:
+    """Why this vacant slot is not free. Empty if it is."""
+    is_manual = group.spec.failover == FailoverMode.MANUAL and slot.term
+    if locks.awaits_operator(group, slot.vacant_cause) or (is_manual and not group.lock):
+        return f"the group is in manual mode; see: coordctl explain {group.name}"
+    if must_hold(group, slot.vacant_cause) and slot.term not in holds_ended:
+        return f"the group's hold of {group.spec.hold_ms} ms has not ended"
+    return ""
+
+
+def _free_slots(txn: Transaction, group: Group, holds_ended: Container[Term]) -> list[SlotIndex]:
+    return [
+        SlotIndex(index)
+        for index, slot in enumerate(txn.slots(group.name)[: group.spec.slots])
+        if slot.owner == NO_SESSION and not _why_reserved(group, slot, holds_ended)
+    ]
+
+
+def _waiters(txn: Transaction, group: Group) -> list[Session]:
+    """The sessions that may get another slot, oldest first."""
+    state = txn.state
+    load = Counter(slot.owner for slot in txn.slots(group.name))
+    handles = sorted(member.session for member in state.members[group.name].values())
+    sessions = (state.sessions[handle] for handle in handles if handle != NO_SESSION)
+    return [one for one in sessions if not why_ineligible_by_state(state, one, load[one.handle])]

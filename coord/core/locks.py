@@ -1,0 +1,80 @@
+"""What distinguishes locks from services.
+
+A *lock session* is one use of a lock. It gets at most one slot, once, and leaves no member record.
+A *lock group* (`Group.lock`) has no member of a service, live or departed, so its slots are free
+rather than without a primary. `coord.core.fsm.locks` grants them.
+"""
+
+import re
+from dataclasses import replace
+
+from coord.core.ids import NO_SESSION, SessionId
+from coord.core.state import (
+    LOCK_LEVEL,
+    Cause,
+    FailoverMode,
+    Group,
+    LockMode,
+    Member,
+    Opening,
+    Session,
+    Slot,
+    State,
+)
+
+UNMARKED_NAME = re.compile(r"lock-[A-Za-z0-9.-]*-(?P<pid>[0-9]+)-[0-9a-f]{8}")
+"""The member ID of a use that the nodes have not recorded as one: it came from an earlier
+`coordctl lock`, or before `LOCK_LEVEL`."""
+
+
+def normalize(state: State, opening: Opening) -> Opening:
+    """Recognizes an unmarked use of a lock, and drops the options that do not apply to locks."""
+    if state.feature_level < LOCK_LEVEL:
+        return replace(opening, lock=LockMode.NONE)  # An older node does not see the field.
+    if not opening.lock and not is_unmarked_use(opening):
+        return opening
+    return replace(
+        opening,
+        lock=opening.lock or LockMode.WAIT,
+        priority=0,
+        weight=100,
+        capacity=1,
+        nofailover=False,
+        reports_serving=False,
+        resume=SessionId(b""),
+    )
+
+
+def is_unmarked_use(session: Opening | Session) -> bool:
+    """Checks everything that `coordctl lock` has always sent, so that no service is mistaken."""
+    name = UNMARKED_NAME.fullmatch(session.member)
+    return (
+        name is not None
+        and session.incarnation.endswith(f" pid {name['pid']}")
+        and session.capacity == 1
+        and not (session.address or session.labels or session.witness)
+    )
+
+
+def is_use(state: State, member: Member) -> bool:
+    """Whether the record exists only for a live lock session. One with an earlier session is that
+    of a service's member, whose ID a lock has taken."""
+    session = state.sessions.get(member.session)
+    is_new = not member.last_session or UNMARKED_NAME.fullmatch(member.id) is not None
+    return session is not None and session.lock and is_new
+
+
+def is_left_over(member: Member) -> bool:
+    """Whether this is the record of an unmarked use that has ended."""
+    departed = member.session == NO_SESSION and not member.address
+    return departed and UNMARKED_NAME.fullmatch(member.id) is not None
+
+
+def awaits_operator(group: Group, vacant_cause: Cause) -> bool:
+    """In manual mode, a lock whose holder has crashed is not free until an operator grants it."""
+    crashed = vacant_cause in (Cause.EXPIRED, Cause.WITNESSED)
+    return crashed and group.spec.failover == FailoverMode.MANUAL
+
+
+def is_held_by_lock(state: State, slot: Slot) -> bool:
+    return slot.owner != NO_SESSION and state.sessions[slot.owner].lock
