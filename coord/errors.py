@@ -8,6 +8,7 @@ Their hierarchy:
     │   ├── NotFound            no such group, member, slot or session
     │   ├── AlreadyExists       the name is taken, or the member is live elsewhere
     │   ├── Conflict            the current state does not allow the operation
+    │   │   └── LockTimeout         a lock was not free in time; also a TimeoutError
     │   ├── PermissionDenied    the caller lacks the permission
     │   ├── Unauthenticated     the caller has no valid credentials
     │   ├── TooMuch             a size, rate or count limit was reached; may be retried later
@@ -16,6 +17,7 @@ Their hierarchy:
     ├── Unavailable         nothing changed: retry, on this node or another
     │   └── NotLeader           only the leader can do this; the fact `leader` names it, if known
     ├── OutcomeUnknown      it may have taken effect: retry with the same request ID
+    ├── LockLost            a lock was lost before its block had ended
     └── Fatal               the process must stop
         ├── ConfigError         the configuration is invalid; `findings` lists every problem
         ├── StorageError        the disk has failed, or is full, corrupt or in use
@@ -42,6 +44,8 @@ __all__ = [
     "Fatal",
     "Finding",
     "InvalidArgument",
+    "LockLost",
+    "LockTimeout",
     "NotFound",
     "NotLeader",
     "OutcomeUnknown",
@@ -100,6 +104,11 @@ class Conflict(Rejected):
     code = "FAILED_PRECONDITION"
 
 
+class LockTimeout(Conflict, TimeoutError):
+    """The nodes answered, but the lock was not free in time. The fact `holder` is the member id of
+    a holder, or empty if something else prevented the grant."""
+
+
 class PermissionDenied(Rejected):
     code = "PERMISSION_DENIED"
 
@@ -133,6 +142,13 @@ class NotLeader(Unavailable):
 
 class OutcomeUnknown(CoordError):
     code = "DEADLINE_EXCEEDED"
+
+
+class LockLost(CoordError):
+    """A lock was lost before its block had ended. Another holder may have worked at the same time,
+    or the block was cancelled to prevent that."""
+
+    code = "ABORTED"
 
 
 class Fatal(CoordError):

@@ -18,6 +18,7 @@ from coord.errors import (
     TooMuch,
     Unavailable,
 )
+from coord.interfaces import MemberMs
 from coord.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
@@ -60,6 +61,10 @@ class Joiner:
         self._leaving = leaving
         self.has_joined = False
         """Whether there has been a session."""
+        self.requested_ms: MemberMs | None = None
+        """When the first request began. None after a second one, because Opened does not say which
+        request it answers."""
+        self._requests = 0
         self._timer: asyncio.TimerHandle | None = None
         self._refusal: CoordError | None = None
         """For `join` to raise."""
@@ -116,6 +121,8 @@ class Joiner:
 
     def request_session(self) -> None:
         """Requests a session under a new request id."""
+        self._requests += 1
+        self.requested_ms = self._pool.clock.member_ms() if self._requests == 1 else None
         self._registration.begin()
         self.send_pending_open()
 

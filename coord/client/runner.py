@@ -129,6 +129,8 @@ class SessionRunner:
         self._reporting_session = b""
         """A session for which the nodes have recorded that the member reports serving."""
         self.owners: dict[int, Primary] = {}
+        self.listed_slots = 0
+        """The number of the group's slots, or 0 if it has too many for the roles to list."""
         self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator, and when promises extend the lease."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
@@ -414,11 +416,13 @@ class SessionRunner:
                 if not self.closed:
                     self._failsafe.follow_roles()
                 self._run_actions(actions)
+                self.listed_slots = len(roles.slots)
                 self.owners = {
                     slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
                     for slot in roles.slots
                     if slot.owner
                 }
+                self.changes.notify()
             case "release_requested":
                 request = response.release_requested
                 slot, term = request.slot_term.slot, request.slot_term.term
@@ -461,6 +465,7 @@ class SessionRunner:
                 lease_ms=_ms(opened.lease),
                 heartbeat_ms=_ms(opened.heartbeat),
                 drift_ppm=opened.max_clock_drift_ppm,
+                requested_ms=self._joiner.requested_ms,
             )
         )
         self.changes.notify()

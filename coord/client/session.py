@@ -9,7 +9,7 @@ The rules:
 1. A heartbeat's time is read BEFORE it is sent. Its acknowledgement, whenever it arrives, extends
    the lease to that time + ttl * (1 - drift). Nothing else extends it: not the arrival time of a
    reply, not opening a session, not being granted a slot. The one exception is failsafe mode
-   (`failsafe/tracker.py`).
+   (`failsafe/tracker.py`). For a lock's session, Open counts as the first heartbeat.
 2. The member is primary of a slot while it holds a term for it AND the lease is valid. A broken
    stream or a cluster without a leader revokes nothing; only the clock does.
 3. When the lease runs out, the terms held are lost for good. A late acknowledgement extends the
@@ -258,6 +258,8 @@ class LeaseTracker:
         """Why the member's program cannot work now. Meanwhile no term is reported as taken."""
         self.failed = False
         """The member reports itself failed, which has the same effect."""
+        self.is_lock = False
+        """The nodes treat the session as one use of a lock, which serves from its grant."""
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
         self._sequence = 0
@@ -295,6 +297,10 @@ class LeaseTracker:
     def is_primary(self, slot: int, now: MemberMs) -> bool:
         """Rule 2: only compares the lease deadline with `now`."""
         return self.authority.term(slot, now) is not None
+
+    def owns(self, slot: int, term: int) -> bool:
+        """Whether the term is held, or its work is stopping and the slot was not taken away."""
+        return term in (self._terms.get(slot), self._stopping.owned_term(slot))
 
     def in_failsafe(self, now: MemberMs) -> bool:
         """Whether the member is primary only because of the other members' promises."""
@@ -354,9 +360,18 @@ class LeaseTracker:
         return self._expire(now) + self._due(now)
 
     def opened(
-        self, now: MemberMs, session: bytes, *, lease_ms: int, heartbeat_ms: int, drift_ppm: int
+        self,
+        now: MemberMs,
+        session: bytes,
+        *,
+        lease_ms: int,
+        heartbeat_ms: int,
+        drift_ppm: int,
+        is_lock: bool = False,
+        requested_ms: MemberMs | None = None,
     ) -> list[Action]:
-        """A session was opened. Its lease starts with the first acknowledged heartbeat."""
+        """A session was opened. Its lease starts with the first acknowledged heartbeat, or for a
+        lock at `requested_ms`, which is before its Open was first sent."""
         actions = self._expire(now)
         if session == self.session or session in self._ended:
             return actions + self._due(now)
@@ -368,6 +383,11 @@ class LeaseTracker:
         self._index = -1
         self._reopen = None
         self._heartbeat_at = self._opened_at = now
+        self.is_lock = is_lock
+        if is_lock and requested_ms is not None:
+            self._deadline = holder_deadline_ms(requested_ms, lease_ms, drift_ppm)
+            self.authority = replace(self.authority, until_ms=self._deadline)
+            self._heartbeat_at = max(now, requested_ms + heartbeat_ms)
         return actions + self._after_work_stopped() + self._due(now)
 
     def acked(self, now: MemberMs, session: bytes, sequence: int) -> list[Action]:
@@ -649,6 +669,8 @@ class LeaseTracker:
         return actions + [Promote(slot, term) for slot, term in accepted.items()]
 
     def _begin(self, terms: Mapping[int, int]) -> None:
+        if self.is_lock:
+            return
         (self._starting if self.awaits_start else self._unconfirmed).update(terms)
         self._confirm_soon |= not self.awaits_start
 

@@ -47,6 +47,9 @@ class SharedConnection(SharedConnectionAliases):
         ...
     """
 
+    _is_kept = False
+    """Whether streams stay open without members, as those of locks do."""
+
     @accept_old_keywords
     def __init__(
         self,
@@ -94,7 +97,11 @@ class SharedConnection(SharedConnectionAliases):
     async def leave(self, member: Member) -> None:
         """Detaches a member that has closed its streams. The last one closes the connections."""
         self._members.pop(member, None)
-        if not self._members and self._pool is not None:
+        if not self._members and not self._is_kept:
+            await self._close_pool()
+
+    async def _close_pool(self) -> None:
+        if self._pool is not None:
             if self._align_timer is not None:
                 self._align_timer.cancel()
                 self._align_timer = None
@@ -131,6 +138,9 @@ class SharedConnection(SharedConnectionAliases):
         if shared is None:
             shared = self._streams[endpoint] = _MultiplexedStream(self, self._pool, endpoint)
         return _MemberStream(shared, on_message, on_end)
+
+    def _keeps(self, shared: "_MultiplexedStream") -> bool:
+        return self._is_kept and self._multiplex and self._streams.get(shared.endpoint) is shared
 
     def _forget(self, shared: "_MultiplexedStream") -> None:
         """Members that connect to its endpoint from now on get a new stream."""
@@ -221,7 +231,9 @@ class _MultiplexedStream:
                 self._heartbeats[heartbeat.session_id] = heartbeat
                 changed = heartbeat.not_serving != member_stream.not_serving
                 member_stream.not_serving = heartbeat.not_serving
-                urgent = urgent or changed or bool(heartbeat.taken)
+                # With older nodes, a lock is acquired only when this one is acknowledged.
+                acquiring = self._connection._is_kept and heartbeat.sequence == 1
+                urgent = urgent or changed or acquiring or bool(heartbeat.taken)
             if urgent or not self._connection.batch_window_s or len(self.member_streams) == 1:
                 self._flush_unless_backlogged()
             elif self._timer is None:
@@ -234,6 +246,8 @@ class _MultiplexedStream:
             self._by_member[open_request.group, open_request.member] = member_stream
             self._by_request_id[open_request.request_id] = member_stream
             member_stream.request_id = open_request.request_id
+        elif kind == "close":
+            self._by_session[request.close.session_id] = member_stream
         self._flush()
         self.stream.put(request)
 
@@ -278,9 +292,13 @@ class _MultiplexedStream:
         self._by_request_id = {
             key: owner for key, owner in self._by_request_id.items() if owner is not member_stream
         }
-        if not self.member_streams:
+        if self.unused:
             self.stream.close()
             self._connection.stream_ended(self, None)
+
+    @property
+    def unused(self) -> bool:
+        return not self.member_streams and not self._connection._keeps(self)
 
     def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
         self._connection.stream_ended(self, error)
@@ -363,7 +381,7 @@ class _MemberStream:
         self._shared.leave(self)
 
     async def wait_closed(self) -> None:
-        if not self._shared.member_streams:
+        if self._shared.unused:
             await self._shared.stream.wait_closed()
 
 

@@ -183,6 +183,8 @@ class HedgedStreams:
         if kind in ("roles", "opened"):
             self._roles_mark = response.roles.mark
         elif kind in ("acks", "closed"):
+            if kind == "closed":  # The use of a lock ends here, and needs no spare streams.
+                self._check_spares_ms = max(self._check_spares_ms, now + 1)
             self._handle_answer(path, now)
         self._on_message(response)
         if late and path is paths.main and not was_main:
