@@ -12,14 +12,19 @@ and `client/session.py` for the member's half.
 """
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from coord.compat import NAMES as _ALIASES
 
 if TYPE_CHECKING:
+    from coord import client as client
+    from coord import config as config
+    from coord import daemon as daemon
+    from coord import errors as errors
     from coord import fencing, sync, testing
     from coord.client.aio import Client, Member
     from coord.client.callbacks.blocking_calls import run_blocking
+    from coord.client.environment import from_environment
     from coord.client.records import Change, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
     from coord.client.transport.channel import Tls
@@ -45,6 +50,7 @@ __all__ = [
     "Tenure",
     "Tls",
     "fencing",
+    "from_environment",
     "run_blocking",
     "slot_for",
     "sync",
@@ -63,18 +69,26 @@ _DEFINED_IN = {
     "SharedConnection": "coord.client.shared_connection",
     "SyncMode": "coord.core.replication",
     "Tls": "coord.client.transport.channel",
+    "from_environment": "coord.client.environment",
     "run_blocking": "coord.client.callbacks.blocking_calls",
     "slot_for": "coord.core.keys",
 }
-_SUBMODULES = ("fencing", "sync", "testing")
+_SUBMODULES = ("client", "config", "daemon", "errors", "fencing", "sync", "testing")
+"""Those that `__all__` lacks would replace a program's own names in `from coord import *`."""
 
 
-def __getattr__(name: str) -> Any:
-    """Imports the SDK on first use. coord's own programs import this package too: they do not need
-    the SDK, and must configure gRPC before it is loaded."""
-    name = _ALIASES["coord"].get(name, name)
-    if name in _DEFINED_IN:
-        return getattr(import_module(_DEFINED_IN[name]), name)
-    if name in _SUBMODULES:
-        return import_module(f"coord.{name}")
-    raise AttributeError(f"module 'coord' has no attribute '{name}'")
+def __dir__() -> list[str]:
+    return sorted({*__all__, *_SUBMODULES, *(name for name in globals() if name.startswith("__"))})
+
+
+if not TYPE_CHECKING:  # Type checkers would accept every name.
+
+    def __getattr__(name: str) -> object:
+        """Imports the SDK on first use. coord's own programs import this package too: they do not
+        need the SDK, and must configure gRPC before it is loaded."""
+        name = _ALIASES["coord"].get(name, name)
+        if name in _DEFINED_IN:
+            return getattr(import_module(_DEFINED_IN[name]), name)
+        if name in _SUBMODULES:
+            return import_module(f"coord.{name}")
+        raise AttributeError(f"module 'coord' has no attribute '{name}'")

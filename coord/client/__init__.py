@@ -13,7 +13,7 @@ code. The other modules, by job:
 
 - The public classes: `aio` has the member, `discovery` the read-only client and `sync` the blocking
   form of both. `shared_connection` serves many members at once, and `records` has the values that
-  all of them return.
+  all of them return. `environment` finds their connection's settings in the COORD_* variables.
 - More rules without I/O: `cadence` (when a heartbeat is due), `backoff` (after a failed promotion),
   `handoff` (a session that passes to the next agent) and `ownership` (the answer for any thread).
 - Running a session: `runner` connects the rules to the nodes and to the application. `joining`
@@ -28,20 +28,13 @@ A service that writes to external storage should also check terms there: see `co
 """
 
 import os
-from importlib import import_module
-from typing import TYPE_CHECKING
 
-from coord import compat
+from coord.submodules import import_on_use
 
 # gRPC's fork handlers crash most forked children once channels are open (measured: 6 of 8). A
 # member's child does not need its parent's channels and is never primary. gRPC reads this variable
 # on its first import, which the modules of this package do after this line.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-if not TYPE_CHECKING:  # Type checkers would accept every name.
-
-    def __getattr__(name: str) -> object:
-        """Finds a module by its old path, which importing the SDK used to make available."""
-        if f"{__name__}.{name}" not in compat.MODULES:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(f"{__name__}.{name}")
+# `channel` and `company` are old paths: see `coord.compat`.
+import_on_use(globals(), "aio", "channel", "company", "witness")

@@ -26,7 +26,9 @@ from coord.config.schema import (
     config_digest,
 )
 from coord.config.timing import TimingReport, analyze_timing, check
+from coord.submodules import import_on_use
 
+import_on_use(globals(), "certs")
 add_aliases(globals())
 if TYPE_CHECKING:  # Type checkers cannot read `compat.NAMES`.
     Certificate = TimingReport

@@ -7,3 +7,7 @@ which nodes may connect, `credentials` reloads certificates and access rules, an
 whole cluster on one machine. `stopped_node` and `restore_target` read and write a data directory
 for `coordctl backup`.
 """
+
+from coord.submodules import import_on_use
+
+import_on_use(globals(), "local")

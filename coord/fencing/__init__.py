@@ -15,3 +15,18 @@ Read the module for your resource: `sqlite`, `postgres`, `redis` or `files` (fil
 stores). For a service that is itself the resource, read `web` (ASGI, WSGI) or `rpc` (gRPC); both
 build on `terms`.
 """
+
+from typing import TYPE_CHECKING
+
+from coord.submodules import import_on_use
+
+if TYPE_CHECKING:
+    from coord.fencing import files as files
+    from coord.fencing import postgres as postgres
+    from coord.fencing import redis as redis
+    from coord.fencing import rpc as rpc
+    from coord.fencing import sqlite as sqlite
+    from coord.fencing import terms as terms
+    from coord.fencing import web as web
+
+import_on_use(globals(), "files", "postgres", "redis", "rpc", "sqlite", "terms", "web")

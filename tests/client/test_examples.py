@@ -7,13 +7,15 @@ from types import ModuleType
 import pytest
 
 import coord
-from coord.client import aio, discovery, sync
+from coord.client import aio, discovery, environment, sync
 from tests.support.client.fake_cluster import FakeCluster
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("module", [aio, discovery, sync], ids=lambda module: module.__name__)
+@pytest.mark.parametrize(
+    "module", [aio, discovery, environment, sync], ids=lambda module: module.__name__
+)
 def test_docstring_examples(
     module: ModuleType, threaded_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -23,7 +25,7 @@ def test_docstring_examples(
     examples = [test for test in finder.find(module, extraglobs=names) if test.examples]
     assert examples
     for example in examples:
-        keeps_primary = "Client" in example.name
+        keeps_primary = "Client" in example.name or module is environment
         with (
             coord.sync.Member("payments", "gateway-1", address="10.0.0.1:9001")
             if keeps_primary

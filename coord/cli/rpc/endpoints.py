@@ -16,11 +16,11 @@ import grpc
 from coord.cli.options import CliSettings
 from coord.cli.rpc.channels import CliChannels
 from coord.cli.rpc.client import ClusterClient
+from coord.client.environment import find_credentials
 from coord.client.transport.binding import expected_cluster
 from coord.client.transport.channel import TLS_SCHEMES, Tls, endpoints_or_default
 from coord.client.transport.tls_files import TlsFiles
 from coord.config import Config, load
-from coord.config.schema import Client, path_for_node
 from coord.errors import ConfigError
 from coord.net.addresses import split_host_port
 
@@ -59,39 +59,16 @@ def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> Cl
 
 def resolve_credentials(settings: CliSettings, config: Config | None) -> tuple[Tls | None, str]:
     """Return the TLS files and the token, from the options or else from the configuration."""
-    client = config.client if config else Client()
-    ca = settings.ca or (_find_ca(config) if config else None)
-    cert, key = client.cert, client.key
-    if config and not settings.cert and not (cert and cert.exists()):
-        cert, key = _find_node_certificate(config) or (cert, key)
-    cert, key = settings.cert or cert, settings.key or key
-    if not ca and (settings.cert or settings.key):
+    found = find_credentials(
+        config, ca=settings.ca, cert=settings.cert, key=settings.key, token=settings.token
+    )
+    if found.lacks_ca:
         _warn("the client certificate is not used, because TLS is off without a CA: add --ca")
-    token = settings.token or _read_token(client.token_file)
-    return Tls(ca=ca, cert=cert, key=key) if ca else None, token
+    return found.tls, found.token if isinstance(found.token, str) else _read_token(found.token)
 
 
 def _warn(message: str) -> None:
     click.echo(f"warning: {message}", err=True)
-
-
-def _find_ca(config: Config) -> Path | None:
-    ca = config.security.ca
-    files = (path_for_node(ca, node.name) for node in config.nodes)
-    return next((file for file in files if os.path.exists(file)), ca) if ca else None
-
-
-def _find_node_certificate(config: Config) -> tuple[Path, Path] | None:
-    """Find a node's own certificate and key, for use on a node that has no operator certificate.
-
-    A node certificate grants full access.
-    """
-    files = config.security.cert, config.security.key
-    for node in config.nodes:
-        cert, key = (path_for_node(file, node.name) for file in files)
-        if cert.exists():
-            return cert, key
-    return None
 
 
 def _read_token(file: Path | None) -> str:

@@ -154,7 +154,8 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
         if scheme in TLS_SCHEMES and not has_tls:
             raise InvalidArgument(
                 f"endpoint '{text}' asks for TLS, but no CA is configured: pass "
-                f"tls=coord.Tls(ca=...), or --ca to coordctl, or set ca in agent.toml"
+                f"tls=coord.Tls(ca=...), or --ca to coordctl, or set ca in agent.toml, or "
+                f"COORD_CA for coord.from_environment()"
             )
         endpoint = rest.removesuffix("/")
     host, port = split_host_port(endpoint, keep_brackets=True)
