@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from coord.client.aio import Client, Member
     from coord.client.callbacks.blocking_calls import run_blocking
     from coord.client.environment import from_environment
-    from coord.client.records import Change, Grant, MemberStatus, Primary
+    from coord.client.records import Change, ConnectionStatus, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
     from coord.client.transport.channel import Tls
     from coord.core.keys import slot_for
@@ -39,6 +39,7 @@ __all__ = [
     "Change",
     "Client",
     "Company",
+    "ConnectionStatus",
     "Grant",
     "Member",
     "MemberStatus",
@@ -60,6 +61,7 @@ __all__ = [
 _DEFINED_IN = {
     "Change": "coord.client.records",
     "Client": "coord.client.aio",
+    "ConnectionStatus": "coord.client.records",
     "Grant": "coord.client.records",
     "Member": "coord.client.aio",
     "MemberStatus": "coord.client.records",

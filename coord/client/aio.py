@@ -14,7 +14,7 @@ from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
 from coord.client.joining import closed_error
-from coord.client.records import HEALTH, Grant, Primary
+from coord.client.records import HEALTH, ConnectionStatus, Grant, Primary
 from coord.client.registration import Registration
 from coord.client.runner import SessionRunner
 from coord.client.runtime import fork
@@ -25,11 +25,13 @@ from coord.client.transport.stream import StreamFactory
 from coord.client.witness import VARIABLE, register, register_child
 from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
+from coord.core.ids import SessionId
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
 from coord.host_clock import MemberClock, member_clock
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
+from coord.wire.api import opening_from_proto
 from coord.wire.replication import encode_replication
 
 __all__ = ["Client", "Member"]
@@ -87,6 +89,7 @@ class Member(MemberAliases):
         witness: str = "",
         state_file: str | Path | None = None,
         open_timeout_ms: int = 30_000,
+        join_in_background: bool = False,
         tls: Tls | None = None,
         token: Token | None = None,
         discover: bool | NodeDirectory = True,
@@ -111,6 +114,8 @@ class Member(MemberAliases):
         - In an active-active group, a member's share of the slots is proportional to its `weight`,
           but at most `capacity` slots, unless that is 0.
         - `open_timeout_ms` is how long `start` waits for a node to answer.
+        - With `join_in_background`, `start` does not wait for the cluster. The member is a standby
+          until it has joined, and keeps trying through outages and refusals (see `connection`).
         - `cluster` is the cluster's identity as `coordctl status` shows it, by default the
           environment variable COORD_CLUSTER. Without it, the member stays with the first cluster
           that it reaches, and with a `state_file` also after a restart.
@@ -145,6 +150,7 @@ class Member(MemberAliases):
         self._callbacks = (on_promote, on_demote, on_at_risk)
         self._state_file = state_file
         self._open_timeout_ms = open_timeout_ms
+        self._join_in_background = join_in_background
         self._tls = tls
         self._token = token
         self._discover = NodeDirectory.of(self._endpoints, discover, cluster)
@@ -178,6 +184,9 @@ class Member(MemberAliases):
             reports_serving=True,
             host_clock=self._clock.host_clock if isinstance(self._clock, MemberClock) else "",
         )
+        if join_in_background:
+            # The nodes' own check, whose refusal would reach no caller.
+            opening_from_proto(self._open_request, SessionId(b""))
 
     def _create_pool(self) -> StreamFactory:
         return StreamFactory(
@@ -211,6 +220,13 @@ class Member(MemberAliases):
         """Whether this member is primary only because the other members promise not to take over,
         while no heartbeat is acknowledged."""
         return self._runner is not None and self._runner.in_failsafe()
+
+    def connection(self) -> ConnectionStatus:
+        """Whether this member is in contact with the cluster, and if not, why. It asks no node,
+        and notices nodes that have fallen silent after one lease. Thread-safe."""
+        if self._runner is None or self._runner.ownership.inherited:
+            return ConnectionStatus("closed", "the member was not started in this process")
+        return self._runner.monitor.status()
 
     @property
     def lease_ms(self) -> int:
@@ -326,6 +342,9 @@ class Member(MemberAliases):
         If the member id is still in use, as after a crash, this waits for the old lease to end. It
         raises AlreadyExists if the other process keeps renewing that lease, NotFound if there is no
         such group, and Unavailable if no node answers for `open_timeout_ms`.
+
+        With `join_in_background`, it neither waits for a node nor raises these errors. It still
+        raises for a mistake on this host, such as a certificate file that does not exist.
         """
         fork.note_open(self)
         async with self._start_lock:
@@ -393,6 +412,12 @@ class Member(MemberAliases):
         )
         self._runner.set_report(self._report)
         try:
+            if self._join_in_background:
+                # A token function may depend on a service that is down too.
+                await self._runner.open_in_background(
+                    self._open_timeout_ms, read_credentials=not callable(self._token)
+                )
+                return
             await self._runner.open(self._open_timeout_ms)
             await self._registration.wait_saved()
         except BaseException:

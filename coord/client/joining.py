@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from coord.api.v1 import member_pb2
+from coord.client.connection import NO_ANSWER, ConnectionMonitor
 from coord.client.predecessor import Predecessor, observe
 from coord.client.registration import Registration
 from coord.client.runtime.change_signal import ChangeSignal
@@ -12,6 +13,7 @@ from coord.client.transport.pool import ChannelPool
 from coord.errors import (
     BY_REASON,
     AlreadyExists,
+    Conflict,
     CoordError,
     Rejected,
     SessionLost,
@@ -34,11 +36,14 @@ waits 10 s for that."""
 REOPEN_MS = 1_000
 """Delay between attempts to reopen a session that the coordinator rejects, for example because
 another process uses this member's id. Such errors need an operator."""
+REOPEN_MAX_MS = 5_000
+"""In the background, that delay grows by a quarter with each attempt, up to this. Every worker of a
+web server may be refused for days, and each refusal costs the nodes a log entry."""
 
 
 class Joiner:
-    """A refusal of the first session is raised to the caller of `join`. For later sessions there is
-    no caller, so they are requested until one opens."""
+    """A refusal of the first session is raised to the caller of `join`. For later sessions, and
+    in the background, there is no caller, so they are requested until one opens."""
 
     def __init__(
         self,
@@ -48,6 +53,7 @@ class Joiner:
         pool: ChannelPool,
         streams: HedgedStreams,
         changes: ChangeSignal,
+        monitor: ConnectionMonitor,
         *,
         has_session: Callable[[], bool],
         leaving: Callable[[], bool],
@@ -57,6 +63,7 @@ class Joiner:
         self._pool = pool
         self._streams = streams
         self._changes = changes
+        self._monitor = monitor
         self._has_session = has_session
         self._leaving = leaving
         self.has_joined = False
@@ -68,9 +75,30 @@ class Joiner:
         self._timer: asyncio.TimerHandle | None = None
         self._refusal: CoordError | None = None
         """For `join` to raise."""
-        self._last_error = "no answer"
+        self._last_error = NO_ANSWER
         self._timeouts = 0
         """Consecutive nodes that did not open a session in time."""
+        self._in_background = False
+        self._reopen_ms = REOPEN_MS
+
+    async def join_in_background(self, timeout_ms: int) -> None:
+        """Returns when the first session has been requested. Timers repeat the request."""
+        self._in_background = True
+        while True:
+            try:
+                await self._pool.load_credentials(timeout_ms)
+            except Exception as error:  # A token function may raise anything.
+                self._monitor.interrupted("credentials", f"cannot read its credentials: {error!r}")
+            else:
+                break
+            await asyncio.sleep(self._next_reopen_ms() / 1000)
+        try:
+            await self._pool.identify(timeout_ms / 2000)
+        except Conflict as error:  # Nodes refuse the streams until a later survey settles it.
+            self._monitor.failed(error)
+        if not self._leaving():
+            self.request_session()
+            self._streams.connect()
 
     async def join(self, timeout_ms: int, *, await_predecessor: bool) -> None:
         """Connects and waits for the first session, which an agent may have handed over already.
@@ -139,7 +167,8 @@ class Joiner:
 
     def handle_opened(self, opened: member_pb2.Opened) -> None:
         self._registration.opened(opened.resume_token)
-        self.has_joined, self._timeouts = True, 0
+        self.has_joined, self._timeouts, self._reopen_ms = True, 0, REOPEN_MS
+        self._monitor.confirmed()
 
     def handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
         if self._registration.is_pending(failed.request_id):
@@ -149,6 +178,7 @@ class Joiner:
 
     def handle_error(self, error: CoordError) -> None:
         """Handles a failure to open a session or a stream."""
+        self._monitor.failed(error)
         if not self._registration.pending:
             return
         repeated, self._last_error = str(error) == self._last_error, str(error)
@@ -156,14 +186,20 @@ class Joiner:
             self.request_session()  # This request's session has already ended.
         elif isinstance(error, TooMuch) or not isinstance(error, Rejected):
             self._streams.switch_node()
-        elif not self.has_joined:
+        elif not self.has_joined and not self._in_background:
             self._registration.pending = False
             self._refusal = error
             self._changes.notify()
         else:
-            if not repeated:
+            if not repeated and not self._in_background:  # There, the monitor logs it.
                 log.error("cannot rejoin the group, retrying: %s", error)
-            self._set_timer(REOPEN_MS, self.request_session)
+            self._set_timer(self._next_reopen_ms(), self.request_session)
+
+    def _next_reopen_ms(self) -> int:
+        wait_ms = self._reopen_ms
+        if self._in_background:
+            self._reopen_ms = min(wait_ms + wait_ms // 4, REOPEN_MAX_MS)
+        return wait_ms
 
     def cancel_timer(self) -> None:
         if self._timer is not None:
@@ -176,6 +212,7 @@ class Joiner:
     def _timed_out(self) -> None:
         if self._registration.pending:
             self._timeouts += 1
+            self._monitor.failed(Unavailable(NO_ANSWER))
             self._streams.switch_node()
 
 

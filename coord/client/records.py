@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Literal
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.compat import add_aliases
@@ -78,6 +79,18 @@ class Change:
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner, or None if it has none."""
         return self.primaries.get(slot)
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionStatus:
+    """Whether a member is in contact with the cluster. Its role is a separate matter: a primary
+    that is reconnecting stays primary until its lease ends."""
+
+    state: Literal["joining", "connected", "reconnecting", "closed"]
+    """"joining": it has had no session yet. "connected": the cluster renews its session.
+    "reconnecting": it has lost its connection or its session. "closed": it is not running."""
+    cause: str = ""
+    """The latest reason why it is not connected, as text for people. Empty while it is."""
 
 
 HEALTH = {

@@ -19,13 +19,14 @@ from coord.client import drill
 from coord.client.backoff import PromotionBackoff
 from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.sequencer import Callback, Callbacks
+from coord.client.connection import ConnectionMonitor
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
 from coord.client.handover import Handover
-from coord.client.joining import Joiner
+from coord.client.joining import Joiner, closed_error
 from coord.client.ownership import Ownership
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
@@ -104,6 +105,8 @@ class SessionRunner:
             on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
             lease=self._tracker.lease,
         )
+        self.monitor = ConnectionMonitor(self._name, self._tracker, pool, lambda: self.leaving)
+        self._background: list[asyncio.Task[None]] = []
         self._joiner: Joiner = Joiner(
             open_request.group,
             open_request.member,
@@ -111,6 +114,7 @@ class SessionRunner:
             pool,
             self._streams,
             self.changes,
+            self.monitor,
             has_session=lambda: self._tracker.session is not None,
             leaving=lambda: self.leaving,
         )
@@ -149,6 +153,10 @@ class SessionRunner:
         return self._pool.clock
 
     @property
+    def in_background(self) -> bool:
+        return bool(self._background)
+
+    @property
     def release_timeout_ms(self) -> int:
         return self._tracker.release_timeout_ms
 
@@ -169,6 +177,18 @@ class SessionRunner:
         # The agent repeats refused joins itself.
         under_agent = isinstance(self._tracker, HandoffTracker)
         await self._joiner.join(timeout_ms, await_predecessor=not under_agent)
+
+    async def open_in_background(self, timeout_ms: int, *, read_credentials: bool) -> None:
+        """Requests a session until one opens. With `read_credentials`, it first reads them, and
+        raises if that fails."""
+        if read_credentials:
+            await self._pool.load_credentials(timeout_ms)
+        if self.leaving:
+            raise closed_error(self._name)
+        self._background = [
+            asyncio.create_task(self._joiner.join_in_background(timeout_ms)),
+            asyncio.create_task(self.monitor.log_losses()),
+        ]
 
     async def leave(self) -> None:
         """Stops the work, closes the session, and waits briefly for the confirmation."""
@@ -204,6 +224,8 @@ class SessionRunner:
         for timer in (self._tick_timer, self._backoff_timer):
             if timer is not None:
                 timer.cancel()
+        for task in self._background:
+            task.cancel()
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
         self.serving.close()
@@ -331,6 +353,7 @@ class SessionRunner:
                 self._releases.close_session(action)
             case Reopen(why):
                 self._log(logging.INFO, "rejoining: %s: %s", self._name, why)
+                self.monitor.interrupted("ended", why)
                 self._joiner.request_session()
             case LogWarning(text):
                 self._log(logging.WARNING, "%s: %s", self._name, text)
@@ -397,6 +420,8 @@ class SessionRunner:
                 self._registration.follow_cluster()
                 index = response.header.applied_index
                 for ack in response.acks.acks:
+                    if ack.session_id == tracker.session:
+                        self.monitor.confirmed()
                     if actions := tracker.check_log(now, ack.session_id, ack.sequence, index):
                         self._run_actions(actions)
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))

@@ -22,7 +22,7 @@ from coord.client.callbacks.blocking_calls import (
 )
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.spawned import package_of
-from coord.client.records import Change, Grant, MemberStatus, Primary
+from coord.client.records import Change, ConnectionStatus, Grant, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.session import LeaseTracker
 from coord.client.transport.channel import Tls, Token
@@ -48,6 +48,7 @@ class MemberOptions(TypedDict, total=False):
     witness: str
     state_file: str | Path | None
     open_timeout_ms: int
+    join_in_background: bool
     tls: Tls | None
     token: Token | None
     discover: bool
@@ -216,6 +217,10 @@ class Member(SyncMemberAliases):
         """Whether this member is primary only because the other members promise not to take
         over."""
         return self._member.in_failsafe()
+
+    def connection(self) -> ConnectionStatus:
+        """Whether this member is in contact with the cluster, and if not, why. Never blocks."""
+        return self._member.connection()
 
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner as last reported to this member; may be stale."""

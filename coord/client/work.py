@@ -29,17 +29,25 @@ class WorkRunner:
         check_callback("work", work, "grant")
         if slot < 0:
             raise InvalidArgument(f"slot must be 0 or more, not {slot}")
-        if margin_ms is not None and not 0 <= margin_ms <= runner.ownership.lease_ms // 2:
-            raise InvalidArgument(
-                f"stop_margin_ms must be between 0 and half of the group's lease of "
-                f"{runner.ownership.lease_ms} ms, not {margin_ms}: lower it, or raise the lease"
-            )
         self._runner = runner
         self._work = work
         self._slot = slot
         self._margin_ms = margin_ms
         self._finished_term: int | None = None
         self._not_async = False
+        # In the background the lease may not be known yet, and an error must not depend on that.
+        if (margin_ms or 0) < 0 or (not runner.in_background and self._margin_problem()):
+            raise InvalidArgument(self._margin_problem())
+
+    def _margin_problem(self) -> str:
+        lease_ms = self._runner.ownership.lease_ms
+        if self._margin_ms is None or 0 <= self._margin_ms <= lease_ms // 2:
+            return ""
+        lease = f"the group's lease of {lease_ms} ms" if lease_ms else "the group's lease"
+        return (
+            f"stop_margin_ms must be between 0 and half of {lease}, not {self._margin_ms}: "
+            f"lower it, or raise the lease"
+        )
 
     async def run(self) -> None:
         margins = self._runner.ownership.stop_margins
@@ -60,6 +68,8 @@ class WorkRunner:
             if runner.leaving:
                 return
             if (grant := self._startable_grant()) is not None:
+                if problem := self._margin_problem():
+                    log.warning("%s. Half of the lease is used instead", problem)
                 spawned = Spawned(self._work, is_work=True, outer=outer)
                 call = runner.callbacks.start_work(grant, self._call_work, spawned)
                 await self._supervise(call, grant, spawned)
