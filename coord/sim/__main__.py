@@ -66,6 +66,11 @@ def build_parser() -> argparse.ArgumentParser:
         help="trouble only a minority of nodes, with slow, hung and full disks, slow links and "
         "freezes; no primary may lose its term",
     )
+    kind.add_argument(
+        "--locks",
+        action="store_true",
+        help="let members take and release locks, in groups of their own and beside a service",
+    )
     parser.add_argument(
         "--shrink",
         action="store_true",
@@ -95,7 +100,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = build_parser().parse_args(arguments)
     if args.mutants is not None:
         return _run_mutants(args)
-    campaign = Campaign(args.config, args.failsafe, args.minority)
+    campaign = Campaign(args.config, args.failsafe, args.minority, args.locks)
     try:
         campaign.options("1")
     except ConfigError as error:
@@ -203,6 +208,8 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResu
         command += " --failsafe"
     if args.minority:
         command += " --minority"
+    if args.locks:
+        command += " --locks"
     if args.shrink and args.faults is None:
         kept = shrink(
             campaign, result, lambda line: print(f"  {line}", file=sys.stderr, flush=True)

@@ -12,7 +12,7 @@ from coord.config import load
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, maybe_trouble_minority, options_from_config
-from coord.sim.runner import RunResult, Simulation, failsafe_options, minority_options
+from coord.sim.runner import RunResult, Simulation, failsafe_options, lock_options, minority_options
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300
@@ -29,12 +29,16 @@ class Campaign:
     """Only runs with `Options.failsafe_only`."""
     minority: bool = False
     """Only the phase with trouble in a minority of nodes."""
+    locks: bool = False
+    """Only runs with `GroupOptions.locks`."""
 
     def options(self, seed: str) -> Options | None:
         if self.failsafe:
             return failsafe_options(seed)
         if self.minority:
             return minority_options(seed)
+        if self.locks:
+            return lock_options(seed)
         if self.config is None:
             return None
         rng = SimRandomSource(f"{seed}/options")

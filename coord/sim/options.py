@@ -53,6 +53,8 @@ class GroupOptions:
     members: int
     synchronous: bool = False
     """With a workload, its primary names the standbys that may be promoted."""
+    locks: int = 0
+    """How many of the members take a lock again and again, instead of being a service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,6 +210,23 @@ def _restricted(plan: GroupOptions, time_scale: float, rng: SimRandomSource) -> 
         zone_preference=rng.one_of(list(ZonePreference)),
     )
     return replace(plan, spec=spec, synchronous=single and rng.happens(0.3))
+
+
+def use_locks(options: Options, rng: SimRandomSource) -> Options:
+    """Keeps the groups' settings and the faults. Most groups get no member of a service."""
+    groups = tuple(
+        replace(
+            plan,
+            spec=replace(plan.spec, slots=min(plan.spec.slots, 2)),
+            members=4,
+            locks=rng.one_of([2, 4, 4]),
+        )
+        for plan in options.groups
+    )
+    duration_s = min(options.duration_s, 60 * options.time_scale)
+    return replace(
+        options, groups=groups, duration_s=duration_s, workload=False, agents=0, minority_leases=0
+    )
 
 
 def draw_limit_ms(lease_ms: int, rng: SimRandomSource) -> int:

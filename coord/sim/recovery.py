@@ -65,6 +65,7 @@ def repair_all(sim: FaultContext) -> None:
         if member.stop_ms != STOP_MS or not member.knows_failsafe:
             member.stop_ms, member.knows_failsafe = STOP_MS, True
             member.crash()
+        member.keeps_lock = True
         member.report = Report(progress=member.report.progress)
         if member.left:
             member.crash()

@@ -33,6 +33,7 @@ from coord.sim.options import (
     maybe_restrict_failover,
     maybe_trouble_minority,
     maybe_use_failsafe,
+    use_locks,
 )
 from coord.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_timeout_ms, repair_all
 
@@ -96,6 +97,11 @@ def ordinary_options(seed: str) -> Options:
 def minority_options(seed: str) -> Options:
     """A run of a `--minority` campaign."""
     return draw_minority_options(SimRandomSource(f"{seed}/minority options"))
+
+
+def lock_options(seed: str) -> Options:
+    """A run of a `--locks` campaign."""
+    return use_locks(ordinary_options(seed), SimRandomSource(f"{seed}/lock options"))
 
 
 def failsafe_options(seed: str) -> Options:
@@ -175,7 +181,8 @@ class Simulation:
         ]
         for plan in self.options.groups:
             for number in range(plan.members):
-                self.add_member(f"{plan.name}{number + 1}", plan.name)
+                member = self.add_member(f"{plan.name}{number + 1}", plan.name)
+                member.takes_locks = number >= plan.members - plan.locks
         self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
@@ -198,6 +205,7 @@ class Simulation:
         )
         witnessed = self._root.child(f"witness of {host}").happens(self.options.witnessed)
         member.witnessed = witnessed and not agent
+        member.takes_locks = any(one.takes_locks for one in self.members if one.name == name)
         self.members.append(member)
         return member
 

@@ -25,6 +25,8 @@ def check_decision(view: View, command: Command) -> Iterator[str]:
         for release in command.asked:
             group = view.state.groups[release.group]
             problems = list(_automation_limits(view, group))
+            if view.state.sessions[group.slots[release.slot].owner].lock:
+                problems.append("being a lock")
             if target := view.state.session_of(release.group, release.to):
                 problems += _check_report(view, group, target)
                 if command.cause == Cause.FAILBACK:
@@ -63,7 +65,8 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
     spec = group.spec
     if group.pause:
         yield "the pause"
-    if first_owner:
+    crashed = any(slot.vacant_cause in FAILURES for slot in group.slots)
+    if first_owner or (group.lock and not (crashed and spec.failover == FailoverMode.MANUAL)):
         return
     if spec.failover == FailoverMode.MANUAL:
         yield "failover = manual"

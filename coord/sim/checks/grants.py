@@ -7,9 +7,19 @@ cluster might forget: when an owner expired, how far it had written, and which s
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from coord.core.commands import SetHeirs, Transfer
+from coord.core.commands import Open, SetHeirs, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
-from coord.core.state import GRANT_RULES_LEVEL, Cause, Group, Session, Slot, State
+from coord.core.ids import NO_SESSION
+from coord.core.state import (
+    GRANT_RULES_LEVEL,
+    Cause,
+    FailoverMode,
+    Group,
+    LockMode,
+    Session,
+    Slot,
+    State,
+)
 from coord.engine.interface import Entry
 from coord.sim.env.clock import MS, World
 from coord.wire.commands import decode_command
@@ -57,6 +67,12 @@ class GrantChecker:
         command = decode_command(entry.command)
         if isinstance(command, SetHeirs) and command.heirs == group.heirs:
             self._promotable[group.name] = command.heirs
+        if isinstance(command, Open) and command.opening.lock == LockMode.NO_WAIT:
+            session = state.sessions.get(state.handles.get(command.opening.id, NO_SESSION))
+            if session and session.lock and all(s.owner != session.handle for s in group.slots):
+                self._fail(f"{group.name}/{session.member} waits, although it asked not to")
+        for problem in _unused_lock(state, group):
+            self._fail(problem)
         grants = command.grants if isinstance(command, Transfer) else ()
         forced = {grant.slot for grant in grants if grant.forced and grant.group == group.name}
         previous = self._slots.get(group.name, ())
@@ -73,6 +89,9 @@ class GrantChecker:
                 problems += self._check_successor(
                     state, group, to, (group.name, index, before.term)
                 )
+                if group.lock and not before.request:
+                    earlier = [one for one in _waiters(state, group) if one.handle < to.handle]
+                    problems += [f"{one.member} having waited for longer" for one in earlier]
             for problem in problems:
                 self._fail(f"{group.name}/{index} was granted to {to.member} despite {problem}")
 
@@ -90,6 +109,27 @@ class GrantChecker:
             waited_ms = (self._world.now_us - self._expired_us[last]) / MS
             if waited_ms + 2 < spec.hold_ms * (1 - state.settings.drift_ppm / 1e6):
                 yield f"hold = {spec.hold_ms} ms: the owner expired {waited_ms:.0f} ms ago"
+
+
+def _waiters(state: State, group: Group) -> list[Session]:
+    owners = {slot.owner for slot in group.slots}
+    return [
+        session
+        for session in state.sessions.values()
+        if session.group == group.name
+        and not (session.handle in owners or session.refused or any(_exclusions(state, session)))
+    ]
+
+
+def _unused_lock(state: State, group: Group) -> Iterator[str]:
+    """Unless a setting delays it, the entry that frees a lock passes it to a waiter."""
+    spec = group.spec
+    delayed = spec.hold_ms or spec.failover == FailoverMode.MANUAL or group.failsafe
+    if not group.lock or delayed or group.pause or group.deleting or state.quiet_ms:
+        return
+    if not all(slot.owner for slot in group.slots[: spec.slots]):
+        for session in _waiters(state, group):
+            yield f"{group.name} is free, although {session.member} is waiting"
 
 
 def _hard_limits(state: State, group: Group, to: Session) -> Iterator[str]:

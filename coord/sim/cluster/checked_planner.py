@@ -85,6 +85,7 @@ def _may_wait(view: View, group: Group) -> bool:
     return bool(
         view.state.quiet_ms
         or group.deleting
+        or group.lock  # Apply grants its slots, which `GrantChecker` checks.
         or group.pause
         or spec.failover is FailoverMode.MANUAL
         or (group.failsafe and spec.resume)  # A resumed session has to register first.

@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Protocol
 
+from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.records import Grant
 from coord.client.runtime.timers import POLL_MS
@@ -93,6 +95,10 @@ class SimMember:
         self.region = ""
         self.capacity = 0
         self.nofailover = False
+        self.takes_locks = False
+        """Each of its sessions is one use of a lock."""
+        self.keeps_lock = False
+        """Its next use waits, and does not end."""
         self.knows_failsafe = True
         """False for a release from before failsafe mode."""
         self.witnessed = False
@@ -299,7 +305,7 @@ class SimMember:
     async def _main(self) -> None:
         while not self._stop.is_set():
             try:
-                async with self.member(
+                member = self.member(
                     self.group,
                     self.name,
                     zone=self.zone,
@@ -311,10 +317,27 @@ class SimMember:
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
                     tracker=LeaseTracker(),
-                ):
-                    await self._stop.wait()
+                )
+                if self.takes_locks:
+                    await self._use_lock(member)
+                else:
+                    async with member:
+                        await self._stop.wait()
             except CoordError:
                 await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
+
+    async def _use_lock(self, member: Member) -> None:
+        """Leaves after a random time, whether it holds the lock by then or still waits."""
+        final = self.keeps_lock
+        waits = final or self.rng.happens(0.6)
+        mode = member_pb2.LOCK_MODE_WAIT if waits else member_pb2.LOCK_MODE_NO_WAIT
+        member._open_request.lock = mode
+        async with member:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(
+                    None if final else self.rng.fraction() * self.time_scale
+                ):
+                    await self._stop.wait()
 
     def _promoted(self, grant: Grant) -> "asyncio.Future[None] | None":
         self.watcher.promoted(self, grant.slot, grant.term)

@@ -11,13 +11,20 @@ from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
-from coord.errors import AlreadyExists, BrokenInvariant, CoordError, SessionLost, error_from_name
+from coord.errors import (
+    AlreadyExists,
+    BrokenInvariant,
+    Conflict,
+    CoordError,
+    SessionLost,
+    error_from_name,
+)
 from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
-from coord.server.member.sessions import handover_command, is_same_process, with_lease
+from coord.server.member.sessions import handover_command, is_same_process, with_holder, with_lease
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
@@ -108,6 +115,8 @@ class SessionHandler(MemberStream):
             error = self._attach(opening, result) if isinstance(result, Outcome) else result
             if isinstance(error, AlreadyExists):
                 error = with_lease(error, self._node.replica.state, opening)
+            elif isinstance(error, Conflict):
+                error = with_holder(error, self._node.replica.state, opening)
             if error is not None:
                 failed = member_pb2.OpenFailed(
                     reason=error.reason,

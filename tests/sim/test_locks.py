@@ -1,0 +1,40 @@
+"""Simulated members take locks under faults, and the checkers notice a broken rule."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.core.fsm import locks
+from coord.sim.options import Options
+from coord.sim.runner import Simulation, lock_options
+
+pytestmark = pytest.mark.slow
+
+
+def contended():
+    options = Options(duration_s=10, faults=("kill_member", "kill_leader", "freeze_member"))
+    return Simulation("1", replace(options, groups=(replace(options.groups[0], locks=3),)))
+
+
+def test_locks_change_hands_under_faults():
+    simulation = contended()
+    assert not simulation.run().failed
+    assert simulation.checker.grants.grants["a"] > 3
+
+
+def test_a_drawn_run_with_locks_passes():
+    options = lock_options("1")
+    assert not Simulation("1", replace(options, duration_s=15 * options.time_scale)).run().failed
+
+
+@pytest.mark.parametrize(
+    ("name", "broken", "violation"),
+    [
+        ("_waiters", lambda real: lambda *args: real(*args)[::-1], "having waited for longer"),
+        ("_why_not_free", lambda real: lambda *args: "", "asked not to"),
+        ("grant_to_waiters", lambda real: lambda txn: None, "is free, although"),
+    ],
+)
+def test_a_broken_rule_is_reported(monkeypatch, name, broken, violation):
+    monkeypatch.setattr(locks, name, broken(getattr(locks, name)))
+    assert violation in str(contended().run().violations)
