@@ -455,6 +455,18 @@ class EndPreparation:
     at_ms: WallMs
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReportLoss:
+    """A member says why it has lost a term, or is about to. From feature level 8."""
+
+    request_id: str = ""
+    group: GroupName
+    member: MemberId
+    slot: SlotIndex
+    term: Term
+    reason: str
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -484,4 +496,5 @@ Command: TypeAlias = (
     | ReportRouter
     | EndRouterWait
     | EndPreparation
+    | ReportLoss
 )

@@ -115,6 +115,13 @@ class TakenOver:
 
 
 @dataclass(frozen=True, slots=True)
+class EvidenceAdded:
+    """A member's report was added to an earlier transition of this group."""
+
+    group: GroupName
+
+
+@dataclass(frozen=True, slots=True)
 class NodesChanged:
     """The cluster configuration or the feature level changed."""
 
@@ -135,5 +142,6 @@ Event: TypeAlias = (
     | FailsafeChanged
     | Moved
     | TakenOver
+    | EvidenceAdded
     | NodesChanged
 )

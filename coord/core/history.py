@@ -14,6 +14,8 @@ from coord.core.state import HISTORY_PER_GROUP, Transition, Verdict
 
 COMMON_VERDICTS = 1024
 """Cache size for verdicts that groups with the same member names share: enough for 100 hosts."""
+EVIDENCE_FULL = 600
+"""Evidence of this many characters takes no further reports, however many members lost slots."""
 
 
 def append_transition(
@@ -21,6 +23,14 @@ def append_transition(
 ) -> tuple[Transition, ...]:
     """Returns the history with `transition` appended, keeping the newest HISTORY_PER_GROUP."""
     return (*history, *_share_verdicts(history[-1:], (transition,)))[-HISTORY_PER_GROUP:]
+
+
+def with_report(evidence: str, member: MemberId, reason: str) -> str:
+    """Adds a member's first report of why it lost a slot. The text is replicated state."""
+    prefix = f"; {member} reports: "
+    if prefix in f"; {evidence}" or reason in evidence or len(evidence) >= EVIDENCE_FULL:
+        return evidence
+    return f"{evidence}{prefix}{reason}".removeprefix("; ")
 
 
 def load_history(transitions: Iterable[Transition]) -> tuple[Transition, ...]:

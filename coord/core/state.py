@@ -133,6 +133,8 @@ class Slot:
     From feature level 8."""
     not_serving: bool = field(default=False, repr=False)
     """The owner has a `Session.not_serving`. From feature level 8."""
+    loss_report: str = field(default="", repr=False)
+    """Why the owner expects to lose this term, for the transition. From feature level 8."""
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -263,6 +265,9 @@ class Move:
     """The new owner's term, or 0 if the slot became vacant."""
     old: MemberId = MemberId("")
     new: MemberId = MemberId("")
+    lock_session: SessionId = field(default=SessionId(b""), repr=False, compare=False)
+    """The old owner's, if that was a lock that expired. No `Member` is left to hold this proof for
+    its report of the loss. From feature level 8."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,7 +19,7 @@ from typing import Final
 from aiohttp import web
 
 from coord.api.v1 import admin_pb2
-from coord.core.events import Answered, Event, Moved, Passed, Renewed, TakenOver
+from coord.core.events import Answered, Event, EvidenceAdded, Moved, Passed, Renewed, TakenOver
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.node.interface import Coordinator
@@ -124,7 +124,7 @@ class EventStream:
 
     def _handle_events(self, events: Sequence[Event]) -> None:
         for event in events:
-            if isinstance(event, Moved | TakenOver):
+            if isinstance(event, Moved | TakenOver | EvidenceAdded):
                 self._transitions_stale = True
             if not isinstance(event, Renewed | Answered | Passed):
                 self._changed.set()

@@ -305,18 +305,34 @@ class DrillRequested(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., kind: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("open", "beat", "released", "close", "handover")
+    __slots__ = ("open", "beat", "released", "close", "handover", "loss")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     BEAT_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
     HANDOVER_FIELD_NUMBER: _ClassVar[int]
+    LOSS_FIELD_NUMBER: _ClassVar[int]
     open: Open
     beat: Beat
     released: Released
     close: Close
     handover: Handover
-    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ...) -> None: ...
+    loss: Loss
+    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ..., loss: _Optional[_Union[Loss, _Mapping]] = ...) -> None: ...
+
+class Loss(_message.Message):
+    __slots__ = ("group", "member", "session_id", "slot_term", "reason")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    SLOT_TERM_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    member: str
+    session_id: bytes
+    slot_term: SlotTerm
+    reason: str
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
     __slots__ = ("header", "opened", "ack", "roles", "release_requested")

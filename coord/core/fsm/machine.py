@@ -46,6 +46,7 @@ from coord.core.commands import (
     RemoveMember,
     Renew,
     ReportFailsafe,
+    ReportLoss,
     ReportRouter,
     ReportStopped,
     SetDrain,
@@ -55,7 +56,17 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed
-from coord.core.fsm import admin, configure, failsafe, locks, restore, routers, serving, transfers
+from coord.core.fsm import (
+    admin,
+    configure,
+    failsafe,
+    locks,
+    losses,
+    restore,
+    routers,
+    serving,
+    transfers,
+)
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.locks import is_left_over
@@ -192,6 +203,7 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     ReportStopped: failsafe.report_stopped,
     EndWait: failsafe.end_wait_by_operator,
     Configure: configure.configure,
+    ReportLoss: losses.report,
     ReportRouter: routers.report,
     EndRouterWait: routers.end_wait,
     EndPreparation: routers.end_preparation,

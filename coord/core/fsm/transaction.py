@@ -28,6 +28,7 @@ from coord.core.ids import (
     Handle,
     LogIndex,
     MemberId,
+    SessionId,
     SlotIndex,
     Term,
     WallMs,
@@ -70,6 +71,7 @@ class Transaction:
         """Maps each session that ended in this entry to the queued session that replaced it."""
         self.ended_locks: dict[Handle, GroupName] = {}
         """The lock sessions that ended in this entry."""
+        self._expired_locks: dict[Handle, SessionId] = {}
         self._slots: dict[GroupName, list[Slot]] = {}
         self._vacated: dict[tuple[GroupName, SlotIndex], Cause] = {}
         self._before: dict[GroupName, dict[SlotIndex, Slot]] = {}
@@ -117,6 +119,7 @@ class Transaction:
                 vacant_request=old.release if keep_request else None,
                 starting=LogIndex(0),
                 not_serving=False,
+                loss_report="",
             ),
         )
         if record := self.state.groups[group].failsafe:
@@ -237,6 +240,8 @@ class Transaction:
         )
         if session.lock:
             self.ended_locks[session.handle] = session.group
+            if cause == Cause.EXPIRED:
+                self._expired_locks[session.handle] = session.id
         if group.deleting:
             return
         if member.removing or (is_use and queued is None):
@@ -369,6 +374,10 @@ class Transaction:
         reason = self.reasons.get(group) or Reasoning(
             group=group, cause=self._causes.get(group, Cause.VACANT)
         )
+        evidence = reason.evidence
+        for move in moves:
+            if report := before[move.slot].loss_report:
+                evidence = history.with_report(evidence, move.old, report)
         transition = Transition(
             index=self.index,
             group=group,
@@ -378,7 +387,7 @@ class Transaction:
             move_count=len(moves),
             detect_ms=reason.detect_ms,
             decide_ms=reason.decide_ms,
-            evidence=reason.evidence,
+            evidence=evidence,
             actor=reason.actor,
             verdicts=reason.verdicts,
             starting=sum(slots[move.slot].starting == self.index for move in moves),
@@ -404,6 +413,7 @@ class Transaction:
             term=new.term if new.owner != NO_SESSION else Term(0),
             old=old.last_member if old.owner != NO_SESSION else MemberId(""),
             new=new.last_member if new.owner != NO_SESSION else MemberId(""),
+            lock_session=self._expired_locks.get(old.owner, SessionId(b"")),
         )
 
 

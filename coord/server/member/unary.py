@@ -23,6 +23,7 @@ from coord.errors import (
 from coord.node.interface import Coordinator
 from coord.server.member import outbox
 from coord.server.member.decode import decode_report, decode_taken
+from coord.server.member.losses import report_loss
 from coord.server.member.ownership import required_identity
 from coord.server.member.registry import StreamRegistry
 from coord.server.member.roles import RoleEncoder
@@ -61,8 +62,8 @@ class UnaryHandler:
     async def serve(
         self, request: member_pb2.HeartbeatRequest, timeout_ms: int
     ) -> member_pb2.HeartbeatResponse:
-        """Handles the request's parts in this order: open, handover, release, then close or
-        heartbeat."""
+        """Handles the request's parts in this order: open, handover, release, close or heartbeat,
+        then loss."""
         response = member_pb2.HeartbeatResponse()
         session = SessionId(request.beat.session_id)
         if request.HasField("beat") and not request.HasField("close") and not request.beat.sequence:
@@ -90,6 +91,8 @@ class UnaryHandler:
                 elif request.HasField("beat"):
                     sequence = await self._submit_heartbeat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
+                if request.HasField("loss"):
+                    await report_loss(self._coordinator, request.loss, timeout_ms)
         except TimeoutError:
             raise OutcomeUnknown(
                 f"no majority confirmed this within {timeout_ms} ms; retry on this or another node",

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation")
+    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation", "report_loss")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class Command(_message.Message):
     REPORT_ROUTER_FIELD_NUMBER: _ClassVar[int]
     END_ROUTER_WAIT_FIELD_NUMBER: _ClassVar[int]
     END_PREPARATION_FIELD_NUMBER: _ClassVar[int]
+    REPORT_LOSS_FIELD_NUMBER: _ClassVar[int]
     found: Found
     barrier: Barrier
     open: Open
@@ -64,7 +65,8 @@ class Command(_message.Message):
     report_router: ReportRouter
     end_router_wait: EndRouterWait
     end_preparation: EndPreparation
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ...) -> None: ...
+    report_loss: ReportLoss
+    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ..., report_loss: _Optional[_Union[ReportLoss, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
     __slots__ = ("level", "cluster_uid")
@@ -541,6 +543,22 @@ class ReportRouter(_message.Message):
     drained_term: int
     leave: bool
     def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., router: _Optional[_Union[_record_pb2.Router, _Mapping]] = ..., drained_term: _Optional[int] = ..., leave: bool = ...) -> None: ...
+
+class ReportLoss(_message.Message):
+    __slots__ = ("request_id", "group", "member", "slot", "term", "reason")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    request_id: str
+    group: str
+    member: str
+    slot: int
+    term: int
+    reason: str
+    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class EndRouterWait(_message.Message):
     __slots__ = ("group", "asked_index", "waited_ms", "abandon")

@@ -92,7 +92,7 @@ class ReleaseRequest(_message.Message):
     def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ..., preparing: bool = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving")
+    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving", "loss_report")
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     LAST_MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,7 @@ class Slot(_message.Message):
     FORCED_FIELD_NUMBER: _ClassVar[int]
     STARTING_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
+    LOSS_REPORT_FIELD_NUMBER: _ClassVar[int]
     term: int
     owner: int
     last_member: str
@@ -117,7 +118,8 @@ class Slot(_message.Message):
     forced: bool
     starting: int
     not_serving: bool
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ...) -> None: ...
+    loss_report: str
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ..., loss_report: _Optional[str] = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -278,16 +280,18 @@ class Verdict(_message.Message):
     def __init__(self, member: _Optional[str] = ..., accepted: bool = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Move(_message.Message):
-    __slots__ = ("slot", "term", "old", "new")
+    __slots__ = ("slot", "term", "old", "new", "lock_session")
     SLOT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
+    LOCK_SESSION_FIELD_NUMBER: _ClassVar[int]
     slot: int
     term: int
     old: str
     new: str
-    def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old: _Optional[str] = ..., new: _Optional[str] = ...) -> None: ...
+    lock_session: bytes
+    def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old: _Optional[str] = ..., new: _Optional[str] = ..., lock_session: _Optional[bytes] = ...) -> None: ...
 
 class Transition(_message.Message):
     __slots__ = ("index", "group", "at_ms", "cause", "moves", "move_count", "detect_ms", "decide_ms", "acknowledged_ms", "evidence", "actor", "verdicts", "starting", "unserved_ms")

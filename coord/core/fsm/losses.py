@@ -1,0 +1,59 @@
+"""Adds a member's own account of why it lost a slot to the transition's evidence.
+
+The nodes see only that heartbeats ceased, or that a slot was released. The member knows why, but
+may be able to say so only afterwards, or only beforehand if its process is about to end.
+"""
+
+from dataclasses import replace
+
+from coord.core.commands import ReportLoss
+from coord.core.events import EvidenceAdded
+from coord.core.fsm.transaction import Transaction
+from coord.core.history import with_report
+from coord.core.state import SERVING_LEVEL, Outcome, Slot, State, Transition
+
+
+def report(txn: Transaction, command: ReportLoss) -> Outcome:
+    state = txn.state
+    match effect(state, command):
+        case Slot() as slot:
+            group = state.groups[command.group]  # No event: nothing that others see has changed.
+            slots = (*group.slots[: command.slot], slot, *group.slots[command.slot + 1 :])
+            state.groups[command.group] = replace(group, slots=slots)
+        case Transition() as new:
+            past = state.history[command.group]
+            state.history[command.group] = tuple([new if t.index == new.index else t for t in past])
+            txn.events.append(EvidenceAdded(command.group))
+    return Outcome()
+
+
+def effect(state: State, command: ReportLoss) -> Slot | Transition | None:
+    """The record as the report would leave it: the slot while the term lasts, and then the
+    transition that ended it. None if the report would change nothing."""
+    group = state.groups.get(command.group)
+    if group is None or not command.reason or state.feature_level < SERVING_LEVEL:
+        return None
+    owner = state.owner_of(command.group, command.slot)
+    if owner is not None and (slot := group.slots[command.slot]).term == command.term:
+        is_new = owner.member == command.member and not slot.loss_report
+        return replace(slot, loss_report=command.reason) if is_new else None
+    if (ended := _find_end(state, command)) is None:
+        return None
+    evidence = with_report(ended.evidence, command.member, command.reason)
+    return None if evidence == ended.evidence else replace(ended, evidence=evidence)
+
+
+def _find_end(state: State, command: ReportLoss) -> Transition | None:
+    """A move does not name the term that it ends. But terms only grow, so this is the member's
+    first loss of the slot after the last grant of a term up to the reported one."""
+    found = None
+    for transition in reversed(state.history.get(command.group, ())):
+        moves = transition.moves
+        if any(0 < move.term <= command.term for move in moves):
+            break
+        partial = transition.move_count > len(moves)
+        if any(
+            move.old == command.member and (partial or move.slot == command.slot) for move in moves
+        ):
+            found = transition
+    return found
