@@ -142,6 +142,7 @@ def main() -> None:
         GROUP,
         args.name,
         address=f"{args.host}:{server.server_port}",
+        join_in_background=True,  # While the nodes are down, it still starts and answers 503.
         on_promote=promoted,
         on_demote=lambda grant: print_event("demoted", grant),
         # After a restart it resumes its session instead of waiting for the old lease to expire.

@@ -13,7 +13,9 @@ import coord
 
 async def main(service: str, region: str, port: int) -> None:
     address = f"127.0.0.1:{port}"
-    async with coord.Member(service, region, region=region, address=address) as member:
+    async with coord.Member(
+        service, region, region=region, address=address, join_in_background=True
+    ) as member:
 
         async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             if member.is_primary():

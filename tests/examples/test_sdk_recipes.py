@@ -6,7 +6,10 @@ import re
 import shlex
 import signal
 import socket
+import sqlite3
 import sys
+import time
+from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -15,7 +18,7 @@ import pytest
 import coord.sync
 import coord.testing
 from tests.support.client.programs import Programs
-from tools.polling import wait_for
+from tools.polling import TIMEOUT_S, wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -23,6 +26,22 @@ GUIDES = Path(__file__).parents[2] / "docs/how-to"
 PAGE = "".join((GUIDES / name).read_text() for name in ("sdk.md", "sdk-frameworks.md"))
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))
 WORKING = "working in term"
+DEMO_APP = "wsgiref.simple_server:demo_app"
+DJANGO_SETTINGS = """
+DEBUG = True
+SECRET_KEY = "test"
+ALLOWED_HOSTS = ["*"]
+INSTALLED_APPS = ["django.contrib.contenttypes"]
+ROOT_URLCONF = "mysite.urls"
+WSGI_APPLICATION = "mysite.wsgi.application"
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}
+"""
+DJANGO_URLS = """
+from django.http import HttpResponse
+from django.urls import path
+from mysite import background
+urlpatterns = [path("", lambda request: HttpResponse(str(background.member.is_primary())))]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -42,10 +61,19 @@ def client(cluster):
 @pytest.fixture
 def programs(cluster, client, tmp_path):
     for name, source in RECIPES.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(source)
     with Programs(tmp_path, cluster.endpoints) as programs:
         yield programs
     assert live_members(client) == 0
+
+
+@pytest.fixture
+def django_project(programs, monkeypatch):
+    """Completes mysite/background.py and mysite/wsgi.py."""
+    for name, source in {"__init__": "", "settings": DJANGO_SETTINGS, "urls": DJANGO_URLS}.items():
+        (programs.folder / f"mysite/{name}.py").write_text(source)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
 
 
 def live_members(client):
@@ -58,6 +86,34 @@ def wait_for_members(client, count, server):
 
 def primary_pid(client):
     return int(client.primary("payments").member.rpartition("-")[2])
+
+
+def free_port():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
+def get(port, path="/"):
+    with urlopen(f"http://127.0.0.1:{port}{path}", timeout=TIMEOUT_S) as response:
+        return response.read()
+
+
+@contextmanager
+def outage(cluster):
+    cluster.kill("n1")
+    try:
+        yield
+    finally:
+        cluster.start("n1")
+
+
+def start_gunicorn(programs, config, port, *arguments):
+    return programs.start(
+        *("-m", "gunicorn", "-c", config, "--workers=2", f"--bind=127.0.0.1:{port}", *arguments),
+        HOME=str(programs.folder),
+        XDG_RUNTIME_DIR=str(programs.folder),
+    )
 
 
 def test_every_recipe_is_tested():
@@ -80,32 +136,47 @@ def test_background_work_moves_on_sigterm(programs, client):
     assert "Traceback" not in second.terminate()
 
 
-def test_fastapi_in_uvicorn(programs, client):
+def test_fastapi_in_uvicorn_starts_during_an_outage(cluster, programs, client):
     """api.py"""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    server = programs.start("-m", "uvicorn", "api:app", "--workers=2", f"--port={port}")
-    server.expect("startup complete", 2)
+    port = free_port()
+    with outage(cluster):
+        server = programs.start("-m", "uvicorn", "api:app", "--workers=2", f"--port={port}")
+        server.expect("startup complete", 2)
+        assert json.loads(wait_for(lambda: get(port, "/role"), ignoring=(OSError,))) == "standby"
+        assert json.loads(get(port, "/connection"))["state"] == "joining"
     server.expect(WORKING)
-
-    def role():
-        with urlopen(f"http://127.0.0.1:{port}/role") as response:
-            return json.load(response)
-
-    wait_for(lambda: role() == "primary")
-    assert live_members(client) == 2
+    wait_for(lambda: json.loads(get(port, "/role")) == "primary")
+    wait_for_members(client, 2, server)
     assert "Traceback" not in server.terminate()
 
 
-@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
-def test_gunicorn_replaces_its_primary_worker(programs, client, options):
-    server = programs.start(
-        *("-m", "gunicorn", "-c", "gunicorn.conf.py", "--workers=2", "--bind=127.0.0.1:0"),
-        *(*options, "wsgiref.simple_server:demo_app"),
-        HOME=str(programs.folder),
-        XDG_RUNTIME_DIR=str(programs.folder),
-    )
+def test_gunicorn_recycles_workers_during_an_outage(cluster, programs, client):
+    port = free_port()
+    with outage(cluster):
+        server = start_gunicorn(programs, "gunicorn.conf.py", port, "--max-requests=2", DEMO_APP)
+        server.expect("Booting worker", 2)
+        for _ in range(5):
+            assert b"Hello" in get(port)
+        server.expect("Booting worker", 4)
+        server.expect("is not in the group yet")
+        assert WORKING not in server.output()
+    server.expect(WORKING)
+    wait_for_members(client, 2, server)
+    assert "Traceback" not in server.terminate()
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["gunicorn.conf.py", "--preload", DEMO_APP],
+        ["mysite/gunicorn_hooks.py", "mysite.wsgi"],
+        ["mysite/gunicorn_hooks.py", "--preload", "mysite.wsgi"],
+    ],
+    ids=["preload", "django", "django-preload"],
+)
+@pytest.mark.usefixtures("django_project")
+def test_gunicorn_replaces_its_primary_worker(programs, client, arguments):
+    server = start_gunicorn(programs, arguments[0], 0, *arguments[1:])
     server.expect(WORKING)
     wait_for_members(client, 2, server)
     term = client.primary("payments").term
@@ -114,6 +185,67 @@ def test_gunicorn_replaces_its_primary_worker(programs, client, options):
     server.expect("Booting worker", 3)
     wait_for_members(client, 2, server)
     assert "Traceback" not in server.terminate()
+
+
+@pytest.mark.usefixtures("django_project")
+def test_djangos_reloader_releases_the_role(programs, client):
+    port = free_port()
+    server = programs.start("-m", "django", "runserver", f"127.0.0.1:{port}")
+    server.expect(WORKING)
+    assert wait_for(lambda: get(port), ignoring=(OSError,)) == b"True"
+    assert live_members(client) == 1
+    first = client.primary("payments")
+    assert primary_pid(client) != server.process.pid
+
+    def reloads():
+        (programs.folder / "mysite/urls.py").touch()  # It may not be watched yet.
+        return "reloading" in server.output()
+
+    wait_for(reloads, server.output, interval_s=0.2)
+    server.expect(f"{WORKING} {first.term + 1}")
+    assert {one.member: one.state for one in client.members("payments")}[first.member] == "left"
+    os.kill(primary_pid(client), signal.SIGINT)
+    assert "Traceback" not in server.finish()
+
+
+@pytest.mark.usefixtures("django_project")
+def test_django_without_the_reloader_and_in_a_command(programs):
+    # Without endpoints, creating a member would raise.
+    assert "Applying" in programs.start("-m", "django", "migrate", COORD_ENDPOINTS="").finish()
+    server = programs.start("-m", "django", "runserver", "--noreload", f"127.0.0.1:{free_port()}")
+    server.expect(WORKING)
+    assert "Traceback" not in server.terminate()
+
+
+def test_apscheduler_hands_over_after_its_job_and_catches_up(programs, client):
+    # A run lasts until the file appears. With its long interval, b runs only what was overdue.
+    source = RECIPES["jobs.py"].replace(
+        "def work(",
+        "    while not os.path.exists('finish'):\n        __import__('time').sleep(0.01)\n"
+        "    print('finished')\ndef work(",
+    )
+    (programs.folder / "a.py").write_text(source)
+    (programs.folder / "b.py").write_text(source.replace("seconds=1,", "hours=1,"))
+    database = {"JOBS_DATABASE_URL": "sqlite:///jobs.db"}
+    first = programs.start("a.py", "a", **database)
+    first.expect(WORKING)
+    second = programs.start("b.py", "b", **database)
+    wait_for_members(client, 2, second)
+    term = client.primary("payments").term
+    first.process.terminate()
+
+    def is_overdue():
+        with closing(sqlite3.connect(programs.folder / "jobs.db")) as jobs:
+            (due,) = jobs.execute("SELECT next_run_time FROM apscheduler_jobs").fetchone()
+        return time.time() - due > 1.1  # APScheduler's default would skip it.
+
+    wait_for(is_overdue)
+    assert client.primary("payments").member == "a"
+    assert second.output() == ""
+    (programs.folder / "finish").touch()
+    assert "finished" in first.finish()
+    second.expect(f"{WORKING} {term + 1}")
+    assert "Traceback" not in first.output() + second.terminate()
 
 
 def test_celery_with_a_prefork_pool(programs):
