@@ -11,5 +11,6 @@ const [ca, key, cert] = ['COORD_CA', 'COORD_KEY', 'COORD_CERT']
 module.exports = {
   endpoints: (process.env.COORD_ENDPOINTS || '127.0.0.1:7101').split(','),
   credentials: ca ? grpc.credentials.createSsl(ca, key, cert) : grpc.credentials.createInsecure(),
-  token: process.env.COORD_TOKEN
+  token: process.env.COORD_TOKEN,
+  cluster: process.env.COORD_CLUSTER
 }

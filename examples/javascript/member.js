@@ -1,267 +1,393 @@
 // A member of a group with one primary, for services that are not written in Python.
 //
-// The server decides who is primary; the client must know when to stop. Every client, in any
-// language, has to follow the numbered rules. They are explained in docs/reference/protocol.md.
+// The nodes decide who is primary; the member must know when to stop. The numbered rules are those
+// of docs/reference/protocol.md. Messages only change the state, and `_step` then does what is due.
 
 'use strict'
 
-const { readFileSync } = require('node:fs')
-const { join } = require('node:path')
 const { randomUUID } = require('node:crypto')
+const { hostname } = require('node:os')
+const { setTimeout: sleep } = require('node:timers/promises')
 const grpc = require('@grpc/grpc-js')
-const loader = require('@grpc/proto-loader')
+const { now, hostClock, SLOWEST_RATE } = require('./clock')
+const { Streams } = require('./streams')
 
-const PROTO = join(__dirname, '..', '..', 'proto') // Copy coord's proto directory with this file.
-const RECONNECT_MS = 100
+const STEP_MS = 20
+const OPEN_MS = 2000 // How long a node may take to answer Open. It doubles, up to OPEN_MAX_MS.
+const OPEN_MAX_MS = 30000
 const REOPEN_MS = 1000
-const STOP_TIMEOUT_MS = 10000
+const REPEAT_MS = 250 // For Handover and Close.
+const CLOSE_MS = 500 // How long each node may take to confirm that the member has left.
+const EXIT_MS = 100 // Work that does not stop is ended this long before the deadline.
 const FAILED_MS = 10000 // How long the member takes no slot after it could not serve under a grant.
-const HEALTHY = 1
-const FAILED = 3
+const UNDECIDED = ['UNAVAILABLE', 'NOT_LEADER', 'TOO_MUCH', 'OUTCOME_UNKNOWN']
+const REMEMBERED = 64 // Unacknowledged heartbeats, and ended sessions.
 
-const api = grpc.loadPackageDefinition(
-  loader.loadSync('coord/api/v1/member.proto', {
-    includeDirs: [PROTO],
-    keepCase: true,
-    longs: String // Terms need all 64 bits; a JavaScript number has 53.
-  })
-).coord.api.v1
+const milliseconds = (span) => span ? Number(span.seconds) * 1000 + span.nanos / 1e6 : 0
 
-/** Monotonic milliseconds, including time in suspend. */
-function now () {
-  const awake = Number(process.hrtime.bigint() / 1000000n)
-  if (process.platform !== 'linux') return awake
-  // Rule 7. hrtime stops during suspend; uptime does not. Both start at boot.
-  return Math.max(awake, parseFloat(readFileSync('/proc/uptime', 'latin1')) * 1000)
+/** All that ends with a session. A new one inherits neither lease nor terms. */
+class Session {
+  constructor (opened) {
+    this.id = opened.session_id
+    this.heartbeat = milliseconds(opened.heartbeat)
+    this.lease = milliseconds(opened.lease) * (1 - opened.max_clock_drift_ppm / 1e6) * SLOWEST_RATE
+    this.reportsServing = opened.reports_serving
+    this.openedAt = now()
+    this.deadline = 0 // No lease until a heartbeat is acknowledged.
+    this.sequence = 0
+    this.sent = new Map() // Sequence -> the time, and the index of the roles at that time.
+    this.roles = { index: '0', owned: [] }
+    this.heartbeatAt = this.releaseAt = this.handoverAt = 0 // When each is sent next.
+  }
+
+  /** The term that the nodes have granted, or 0. */
+  get granted () { return BigInt(this.roles.owned[0]?.term ?? 0) }
+
+  /** By when a heartbeat has to be acknowledged. */
+  get endsAt () { return this.deadline || this.openedAt + this.lease }
+
+  isAtRisk () { return this.deadline - now() <= this.lease / 3 }
 }
-
-const milliseconds = (span) => Number(span.seconds || 0) * 1000 + (span.nanos || 0) / 1e6
 
 class Member {
   /**
    * @param {string} group
    * @param {string} name unique in the group
    * @param {object} options
-   * @param {string[]} options.endpoints host:port of the nodes
+   * @param {string[]} options.endpoints host:port of every node
    * @param {(term: bigint) => void | Promise<void>} [options.onPromote] start working under this
    *   term; callers are sent to the member once this resolves. If it fails, the member steps down
    * @param {(term: bigint, why: string) => Promise<void>} [options.onDemote] stop the work; no
-   *   other member is promoted before this resolves, as long as the lease is valid
+   *   other member is promoted before this resolves, as long as the lease is valid. If it fails or
+   *   takes too long, the process exits
    * @param {string} [options.address] where clients reach the service
+   * @param {string} [options.cluster] the only cluster to join, as ID or ID/UID
    * @param {grpc.ChannelCredentials} [options.credentials] for TLS
    * @param {string} [options.token] from `coordctl token`
    * @param {(error: Error) => void} [options.onError] a stream, joining or onPromote failed; it is
    *   retried
    */
   constructor (group, name, options) {
-    this.registration = { group, member: name, address: options.address || '', reports_serving: true }
-    this.endpoints = options.endpoints
-    this.credentials = options.credentials || grpc.credentials.createInsecure()
-    this.metadata = new grpc.Metadata()
-    if (options.token) this.metadata.set('authorization', `Bearer ${options.token}`)
+    if (!options.endpoints?.length) throw new TypeError('options.endpoints must list the nodes as host:port')
+    this.registration = {
+      group,
+      member: name,
+      address: options.address,
+      incarnation: `${hostname()} pid ${process.pid} ${randomUUID().slice(0, 8)}`,
+      host_clock: hostClock,
+      reports_serving: true
+    }
     this.onError = options.onError || (() => {})
     this.onPromote = options.onPromote || (() => {})
     this.onDemote = options.onDemote || (async () => {})
+
     this.session = null
+    this.ended = [] // The IDs of earlier sessions.
+    this.request = null // The ID of the unanswered Open.
+    this.openAt = this.openTimeouts = 0
+    this.closing = null // The ID of a session that is to be closed.
+    this.closeAt = 0
+
     this.term = 0n // The term held now, or 0.
     this.servingTerm = 0n // The newest term for which onPromote has resolved.
+    this.highestTerm = 0n // The highest term that was ever granted to this member.
+    this.givenUpTerm = 0n // The highest term that it must not accept again.
+    this.expiredTerm = 0n // The newest term that ended with the lease.
     this.starting = null // The latest onPromote call.
+    this.stopping = null // Set until the work has stopped.
+    this.releaseTimeout = 10000 // Until a node reports the group's setting.
     this.failure = { until: 0, why: '' }
-    this.releasedTerm = 0n // The newest term that this member must not accept again.
-    this.deadline = 0
-    this.sequence = 0
-    this.sent = new Map() // Sequence -> when it was sent.
-    this.index = -1n
-    this.grantedTerm = 0n // The term that the server has granted, or 0.
-    this.highestTerm = 0n // The highest term that it has ever granted to this member.
-    this.stopping = null // The pending onDemote call.
-    this.stopBy = 0 // When that call should have ended.
-    this.attempts = 0
-    this._connect()
+
+    const credentials = options.credentials || grpc.credentials.createInsecure()
+    this.streams = new Streams(group, { ...options, credentials }, {
+      onMessage: (message, stream) => this._receive(message, stream),
+      onConnect: () => this._resend(),
+      onAttempt: (stream) => this._sendHeartbeat(stream),
+      onError: (error) => this.onError(error),
+      hasLease: () => now() < (this.session?.endsAt ?? 0)
+    })
+    this.timer = setInterval(() => this._step(), STEP_MS)
   }
 
   /** Rule 1: true only while the lease is valid. Call it before each piece of work. */
   isPrimary () {
-    return this.term !== 0n && now() < this.deadline
+    return this.term !== 0n && now() < this.session.deadline
   }
 
   /** Stops the work, then closes the session, so that the next primary need not wait for the lease. */
-  async leave () {
-    this.leaving = true
+  leave () {
+    return (this.leaving ||= this._leave())
+  }
+
+  async _leave () {
+    await null // A callback that calls leave() finishes first.
+    // Routers drain first. The nodes then ask for the slot, which ends the term.
+    const roles = this.session?.roles
+    if (this.term && roles.drain_timeout) {
+      const wait = milliseconds(roles.drain_timeout) + 1000
+      await until(() => !this.term || this.session.isAtRisk(), wait)
+    }
     this._demote('leaving')
-    await this.stopping
-    clearTimeout(this.timer)
-    if (this.session) this._send({ close: { session_id: this.session } })
-    if (this.stream) this.stream.end()
+    await until(() => !this.stopping, Infinity)
+    // An unanswered Open may still open a session, which has to be closed too.
+    const hasLeft = () => !this.session && !this.closing && !this.request
+    for (let tries = Math.max(2, this.streams.cluster.endpoints.length); tries > 0; tries--) {
+      this._step()
+      if (!await until(hasLeft, CLOSE_MS)) this.streams.drop()
+    }
+    clearInterval(this.timer)
+    this.streams.close()
   }
 
-  // ---- the stream: it may break at any time, which does not end the role ----
+  // ---- what is due ----
 
-  _connect () {
-    const endpoint = this.endpoints[this.attempts++ % this.endpoints.length]
-    const client = new api.MemberService(endpoint, this.credentials)
-    const stream = this.stream = client.Session(this.metadata)
-    stream.on('data', (message) => { if (stream === this.stream) this._receive(message) })
-    stream.on('error', (error) => this.onError(error)) // A 'status' event always follows.
-    stream.on('status', () => {
-      client.close()
-      this.stream = null
-      if (!this.leaving) setTimeout(() => this._connect(), RECONNECT_MS)
-    })
-    this.lastReceived = now()
-    if (this.session) this._sendHeartbeat()
-    else this._open()
+  _step () {
+    this._checkLease()
+    if (this.stopping) this._checkStop()
+    else if (this.leaving && this.session && !this.term) this._endSession('leaving', { close: true })
+    this.streams.step(this.session)
+    const { session } = this
+    if (session) {
+      if (now() >= session.heartbeatAt) {
+        session.heartbeatAt = now() + session.heartbeat
+        const streams = this.streams.all.slice(0, now() < session.endsAt ? Infinity : 1)
+        for (const stream of streams) this._sendHeartbeat(stream)
+      }
+      if (this.term) this._sendHandover()
+      else if (session.granted && !this.stopping) this._acceptOrRelease()
+    } else if (!this.stopping && this.streams.all.length) { // Rule 9.
+      this._sendClose()
+      this._sendOpen()
+    }
   }
 
-  _send (message) {
-    if (this.stream) this.stream.write(message)
+  /** There is a new main stream, and what was sent on the old one may be lost. */
+  _resend () {
+    this.closeAt = 0
+    if (this.request) this.openAt = 0
+    if (this.session) this.session.heartbeatAt = this.session.releaseAt = 0
   }
 
-  _open () {
-    this.request = this.request || randomUUID() // Retries use the same request ID.
-    this._send({ open: { ...this.registration, request_id: this.request, resume_token: this.token } })
+  _sendOpen () {
+    if (now() < this.openAt || (this.leaving && !this.request)) return
+    if (this.request && this.openAt) { // No answer in time: the next node gets the same request.
+      this.openTimeouts++
+      return this.streams.drop()
+    }
+    this.request ||= randomUUID()
+    const rounds = Math.floor(this.openTimeouts / this.streams.cluster.endpoints.length)
+    this.openAt = now() + Math.min(OPEN_MS * 2 ** rounds, OPEN_MAX_MS)
+    this.streams.send({ open: { ...this.registration, request_id: this.request } })
   }
 
-  _sendHeartbeat () {
-    clearTimeout(this.timer)
+  _sendClose () {
+    if (!this.closing || now() < this.closeAt) return
+    this.closeAt = now() + REPEAT_MS
+    this.streams.send({ close: { session_id: this.closing } })
+  }
+
+  _sendHeartbeat (stream) {
+    const { session, term, failure } = this
     const at = now() // Rule 2: read the clock before sending.
-    this._checkLease(at)
-    if (this.stream && at - this.lastReceived > 1.5 * this.heartbeat) {
-      this.stream.cancel() // The node may be partitioned: try the next one.
-    } else if (this.stream && !(this.stopping && at > this.stopBy)) { // Stuck work: let the session expire.
-      this._release()
-      this.sent.set(++this.sequence, at) // Rule 3: a sequence is never used twice.
-      const serving = this.term && this.term === this.servingTerm
-      const taken = serving ? [{ slot: 0, term: String(this.term) }] : []
-      const health = at < this.failure.until ? { health: FAILED, detail: this.failure.why } : { health: HEALTHY }
-      const beat = { session_id: this.session, sequence: this.sequence, taken, ...health }
-      this._send({ beats: { beats: [beat] } })
+    const sequence = ++session.sequence // Rule 3: a sequence is never used twice.
+    session.sent.set(sequence, { at, index: BigInt(session.roles.index) })
+    session.sent.delete(sequence - REMEMBERED)
+    const beat = {
+      session_id: session.id,
+      sequence,
+      taken: term && term === this.servingTerm ? [{ slot: 0, term: String(term) }] : [],
+      reports_serving: !session.reportsServing,
+      ...(at < failure.until ? { health: 'HEALTH_FAILED', detail: failure.why } : { health: 'HEALTH_HEALTHY' })
     }
-    const remaining = this.term ? this.deadline - at : Infinity
-    this.timer = setTimeout(() => this._sendHeartbeat(), Math.max(1, Math.min(this.heartbeat, remaining)))
+    const acceptWaiting = !this.streams.attempts && at < session.endsAt
+    this.streams.send({ beats: { beats: [beat], accept_waiting: acceptWaiting } }, stream)
+    this.streams.expectAnswer(session)
   }
 
-  _receive (message) {
-    const at = this.lastReceived = now()
-    this._checkLease(at)
-    if (message.opened) this._opened(message.opened)
-    else if (message.open_failed) this._openFailed(message.open_failed)
-    else if (message.acks) message.acks.acks.forEach((ack) => this._acked(ack))
-    else if (message.roles) this._roles(message.roles)
-    else if (message.release_requested) this._releaseRequested(message.release_requested)
-    else if (message.closed) this._closed(message.closed)
-    if (!this.leaving) this._promote(at)
+  _sendHandover () {
+    const { session, leaving } = this
+    const prepared = Boolean(session.roles.prepare_timeout) // There is nothing to prepare.
+    if (!(prepared || (leaving && session.roles.drain_timeout)) || now() < session.handoverAt) return
+    session.handoverAt = now() + REPEAT_MS
+    this.streams.send({ handover: { session_id: session.id, term: String(this.term), leaving: Boolean(leaving), prepared } })
   }
 
-  // ---- session, lease and role ----
+  // ---- messages ----
 
-  _opened (opened) {
-    if (!this.request) return // A repeated reply.
-    this.session = opened.session_id
-    this.token = opened.resume_token
-    this.heartbeat = milliseconds(opened.heartbeat)
-    this.lease = milliseconds(opened.lease) * (1 - opened.max_clock_drift_ppm / 1e6)
-    this.request = null
-    this.deadline = 0 // No lease until a heartbeat is acknowledged.
-    this.index = -1n
-    this.sent.clear()
-    this._sendHeartbeat()
+  _receive (message, stream) {
+    this._checkLease()
+    const body = message[message.kind]
+    // Rule 10: messages of other sessions are ignored.
+    const isCurrent = ({ session_id: id }) => this.session?.id.equals(id)
+    switch (message.kind) {
+      case 'opened': this._opened(body, stream); break
+      case 'open_failed': this._openFailed(body, stream); break
+      case 'acks': for (const ack of body.acks) if (isCurrent(ack)) this._acked(ack, message.header, stream); break
+      case 'roles': if (isCurrent(body)) this._roles(body); break
+      case 'release_requested': if (isCurrent(body)) this._releaseRequested(body); break
+      case 'closed': this._closed(body, stream); break
+      case 'waiting': if (this.session) this.streams.waiting(this.session); break
+      case 'redirect': this.streams.drop(stream); break
+    }
+    this._step()
   }
 
-  _openFailed ({ request_id: request, message }) {
+  _opened (opened, stream) {
+    const id = opened.session_id
+    if (this.session?.id.equals(id) || this.ended.some((old) => old.equals(id))) return // A repeat.
+    // A member has one session at a time, so the old one is over, although its Closed may come later.
+    if (this.session) this._endSession('a newer session replaced this one')
+    this.session = new Session(opened)
+    this.registration.resume_token = opened.resume_token
+    this.request = this.closing = null
+    this.openAt = this.openTimeouts = 0
+    this.streams.answered(stream)
+  }
+
+  _openFailed ({ request_id: request, reason, message }, stream) {
     if (request !== this.request) return
-    this.request = null // The cluster remembers the refusal under this ID.
+    if (UNDECIDED.includes(reason)) {
+      this.streams.drop(stream) // The request may still take effect, so it keeps its ID.
+    } else {
+      this.request = null // The cluster would give the same answer to this ID again.
+      this.openAt = reason === 'SESSION_LOST' ? 0 : now() + REOPEN_MS
+    }
     this.onError(new Error(message))
-    setTimeout(() => { if (!this.session && !this.leaving) this._open() }, REOPEN_MS)
   }
 
-  /** Rule 10: messages of other sessions are ignored. */
-  _isCurrent (session) {
-    return this.session !== null && this.session.equals(session)
-  }
-
-  _acked ({ session_id: session, sequence }) {
-    const at = this.sent.get(Number(sequence))
-    if (at === undefined || !this._isCurrent(session)) return
+  _acked ({ sequence }, header, stream) {
+    const { session } = this
+    const sent = session.sent.get(Number(sequence))
+    if (!sent) return
+    this.streams.answered(stream)
+    const applied = BigInt(header.applied_index)
+    if (applied && applied < sent.index) return this._endSession('the nodes have lost data', { close: true })
     // Rule 4: count from when the heartbeat was sent, not from the reply.
-    this.deadline = Math.max(this.deadline, at + this.lease)
-    for (const older of this.sent.keys()) if (older <= Number(sequence)) this.sent.delete(older)
+    session.deadline = Math.max(session.deadline, sent.at + session.lease)
+    for (const older of session.sent.keys()) if (older <= Number(sequence)) session.sent.delete(older)
   }
 
-  _roles ({ session_id: session, index, owned }) {
-    if (!this._isCurrent(session) || BigInt(index || 0) < this.index) return // Stale.
-    this.index = BigInt(index || 0)
-    this.grantedTerm = owned && owned.length ? BigInt(owned[0].term) : 0n
-    if (this.term && this.grantedTerm !== this.term) this._demote('another member is primary')
-    if (this.grantedTerm && this.grantedTerm < this.highestTerm) {
-      this._fail(`it refuses term ${this.grantedTerm}, because it has seen term ${this.highestTerm}`)
-    } else if (this.grantedTerm) {
-      this.highestTerm = this.grantedTerm
+  _roles (roles) {
+    const { session } = this
+    if (BigInt(roles.index) < BigInt(session.roles.index)) return // Rule 10: it is outdated.
+    const before = session.granted
+    session.roles = roles
+    this.releaseTimeout = milliseconds(roles.release_timeout) || this.releaseTimeout
+    const { granted } = session
+    if (granted !== before) session.releaseAt = 0
+    if (granted !== this.term) this._demote('the nodes took the slot away')
+    if (granted && granted < this.highestTerm) { // Rule 12.
+      this._fail(`it refuses term ${granted}, because it has seen term ${this.highestTerm}`)
+    } else if (granted) {
+      this.highestTerm = granted
+      if (roles.owned.some(({ slot }) => slot !== 0)) this._fail('it supports only groups with one slot')
     }
   }
 
-  _releaseRequested ({ session_id: session, slot_term: { term } }) {
-    if (!this._isCurrent(session) || BigInt(term) < this.grantedTerm) return // Stale.
-    this.grantedTerm = BigInt(term)
+  _releaseRequested ({ slot_term: slotTerm, timeout }) {
+    const term = BigInt(slotTerm.term)
+    if (term < this.highestTerm) return // Rule 10: it is outdated.
+    if (term > this.highestTerm) { // No Roles has named the term yet.
+      this.session.roles.owned = [slotTerm]
+      this.session.releaseAt = 0
+    }
+    this.releaseTimeout = milliseconds(timeout) || this.releaseTimeout
     this._demote('asked to hand over')
+    this.highestTerm = this.givenUpTerm = term
   }
 
-  _closed ({ session_id: session, cause }) {
-    if (!this._isCurrent(session)) return
-    this._demote(`the session ended: ${cause}`)
+  _closed ({ session_id: id, cause }, stream) {
+    const lasts = cause === 'refused' // It keeps its slot until it is closed, or its lease ends.
+    if (this.session?.id.equals(id)) {
+      this.streams.answered(stream)
+      this._endSession(`the session ended: ${cause}`, { close: lasts })
+    } else if (this.closing?.equals(id) && !lasts) {
+      this.closing = null
+    }
+  }
+
+  _endSession (why, { close = false } = {}) {
+    const { id } = this.session
+    this._demote(why)
     this.session = null
-    this.grantedTerm = 0n
-    clearTimeout(this.timer)
-    Promise.resolve(this.stopping).then(() => { if (!this.leaving) this._open() })
+    this.ended = [...this.ended, id].slice(-REMEMBERED)
+    if (close) this.closing = id
   }
 
-  /** Rule 5: an expired role stays lost, even if an acknowledgement arrives a moment later. */
-  _checkLease (at) {
-    if (this.term && at >= this.deadline) this._demote('the lease expired')
+  // ---- the role ----
+
+  /** Rule 5: an expired term stays lost, even if an acknowledgement arrives a moment later. */
+  _checkLease () {
+    if (!this.term || this.isPrimary()) return
+    this.expiredTerm = this.term
+    this._demote('the lease expired')
   }
 
-  _promote (at) {
-    // Rule 6: never accept a released term, or a new one before the previous work has stopped.
-    if (this.term || this.stopping || this.grantedTerm <= this.releasedTerm || at >= this.deadline) return
-    if (at < this.failure.until) return
-    const term = this.term = this.grantedTerm
+  /** Rules 6 and 9: called only while no work runs. */
+  _acceptOrRelease () {
+    const { session } = this
+    const term = session.granted
+    if (term > this.givenUpTerm) {
+      if (!session.isAtRisk() && now() >= this.failure.until) this._promote(term)
+    } else if (now() >= session.releaseAt) { // Repeated until the roles no longer list the term.
+      session.releaseAt = now() + (term === this.expiredTerm ? session.lease : session.heartbeat)
+      this.streams.send({ released: { session_id: session.id, slot_terms: session.roles.owned } })
+    }
+  }
+
+  _promote (term) {
+    this.term = term
     this.starting = (async () => this.onPromote(term))().then(() => {
+      if (this.term !== term) return
       this.servingTerm = term
-      if (this.term === term) this._sendHeartbeat() // Tells the server that this member serves.
+      this.session.heartbeatAt = 0 // Tells the nodes that this member serves.
+      this._step()
     }, (error) => {
-      this.onError(error)
       if (this.term === term) this._fail(`onPromote failed: ${error}`)
+      else this.onError(error)
     })
   }
 
   /** Gives the slot back, and reports the member as failed so that another one is chosen. */
   _fail (why) {
-    const repeated = now() < this.failure.until
-    this.failure = { until: now() + FAILED_MS, why }
+    if (now() >= this.failure.until) {
+      this.failure = { until: now() + FAILED_MS, why }
+      this.session.heartbeatAt = 0
+      this.onError(new Error(why))
+    }
     this._demote(why)
-    if (!repeated) this._sendHeartbeat()
+    this.givenUpTerm = this.highestTerm
   }
 
   _demote (why) {
-    const term = this.term || this.grantedTerm
-    if (term <= this.releasedTerm) return
-    this.releasedTerm = term
-    if (!this.term) return this._release() // No work was started under it.
+    const { term, session } = this
+    if (!term) return
     this.term = 0n // isPrimary() turns false before the work is stopped.
-    this.stopBy = now() + STOP_TIMEOUT_MS
-    this.stopping = Promise.all([this.starting, this.onDemote(term, why)]).then(() => {
+    this.givenUpTerm = term
+    this.stopping = { since: now(), session, planned: !session.isAtRisk() }
+    Promise.all([this.starting, (async () => this.onDemote(term, why))()]).then(() => {
       this.stopping = null
-      this._release()
-      if (!this.leaving) this._promote(now())
-    })
+      this._step()
+    }, (error) => exit(`onDemote failed, so the work may still run: ${error}`))
   }
 
-  /** Rule 9: only after the work has stopped. Repeated until the roles no longer list the term. */
-  _release () {
-    if (this.stopping || !this.grantedTerm || this.grantedTerm > this.releasedTerm) return
-    const terms = [{ slot: 0, term: String(this.grantedTerm) }]
-    this._send({ released: { session_id: this.session, slot_terms: terms } })
+  /** Rule 13. If the lease was already running out, an exit would end the process in every outage. */
+  _checkStop () {
+    const { since, session, planned } = this.stopping
+    if (now() >= since + this.releaseTimeout) exit("the work did not stop within the group's release_timeout")
+    if (planned && now() >= session.deadline - EXIT_MS) exit('the work did not stop before the end of the lease')
   }
+}
+
+function exit (why) {
+  console.error(`exiting, so that no second primary runs: ${why}`)
+  process.exit(1)
+}
+
+/** Returns false if `condition` is not true within `ms`. */
+async function until (condition, ms) {
+  for (const end = now() + ms; !condition(); await sleep(STEP_MS)) if (now() >= end) return false
+  return true
 }
 
 module.exports = { Member }

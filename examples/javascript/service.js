@@ -2,7 +2,7 @@
 
 'use strict'
 
-const { endpoints, credentials, token } = require('./environment')
+const { endpoints, credentials, token, cluster } = require('./environment')
 const { Member } = require('./member')
 
 const name = process.argv[2]
@@ -12,9 +12,10 @@ const member = new Member('payments', name, {
   endpoints,
   credentials,
   token,
+  cluster,
   onError: (error) => {
-    if (error.code !== lastError) console.error(`${name} retries after: ${error.message}`)
-    lastError = error.code
+    if ((error.code ?? error.message) !== lastError) console.error(`${name} retries after: ${error.message}`)
+    lastError = error.code ?? error.message
   },
   onPromote: (term) => console.log(`${name} is primary, term ${term}`),
   onDemote: async (term, why) => console.log(`${name} is no longer primary: ${why}`)
@@ -23,6 +24,6 @@ const member = new Member('payments', name, {
 for (const signal of ['SIGINT', 'SIGTERM']) {
   process.once(signal, async () => {
     await member.leave()
-    setTimeout(() => process.exit(), 100)
+    process.exit()
   })
 }

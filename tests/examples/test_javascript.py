@@ -5,13 +5,15 @@ import re
 import shutil
 import signal
 import subprocess
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 import coord
 from coord.daemon.local import LocalCluster, spawn
+from tests.support.client.scripted_nodes import ScriptedNodes
 from tests.support.cluster.routes import ROUTES, open_route
 from tests.support.requirements import unavailable
 from tools.polling import eventually
@@ -158,3 +160,301 @@ async def test_a_javascript_member_serves_when_its_start_has_succeeded(
         assert await shows("b", "starting")
         second.send_signal(signal.SIGUSR2)
         await eventually(lambda: shows("b", "serving"))
+
+
+# Against scripted nodes. Terms are above 2^53.
+
+TERM = 2**60 + 1
+OLD, NEW = b"o" * 16, b"n" * 16
+SCRIPTED = """
+const fs = require('node:fs')
+const read = fs.readFileSync
+let paused = 0 // Seconds that only the clock in MISSED_BY has counted. SIGHUP adds 5 minutes.
+process.on('SIGHUP', () => { paused += 300 })
+const steps = process.env.MISSED_BY?.includes('rtc') ? 1 : 100
+fs.readFileSync = (path, ...rest) => path === process.env.MISSED_BY
+  ? String(Math.floor(process.uptime() * steps) / steps + paused)
+  : read(path, ...rest)
+
+const { Member } = require('./member')
+const member = new Member('payments', 'a', {
+  ...require('./environment'),
+  onError: (error) => console.log(`error: ${error.message}`),
+  onPromote: (term) => console.log(`promoted, term ${term}`),
+  onDemote: (term, why) => new Promise((resolve) => {
+    if (process.env.SLOW_STOP) process.once('SIGUSR2', resolve)
+    else resolve()
+    console.log(`demoted, term ${term}: ${why}`)
+  })
+})
+process.on('SIGTERM', () => {
+  member.leave().then(() => setTimeout(() => process.exit(), 100))
+  console.log('leaving')
+})
+"""
+
+
+@pytest.fixture
+def scripted(tmp_path, example):
+    program = example / "scripted.js"
+    program.write_text(SCRIPTED)
+
+    @asynccontextmanager
+    async def run(nodes=1, prepare=lambda nodes: None, **variables):
+        async with ScriptedNodes(nodes) as nodes:
+            prepare(nodes.all)
+            process = await spawn(
+                *(NODE, str(program)),
+                log=tmp_path / "member.log",
+                pipe=True,
+                endpoints=[node.endpoint for node in nodes.all],
+                variables=variables,
+            )
+            try:
+                yield nodes, process
+            finally:
+                if process.returncode is None:
+                    process.kill()
+                await process.wait()
+
+    return run
+
+
+def opened(session, lease_ms=300_000, heartbeat_ms=50):
+    return {
+        "session_id": session,
+        "resume_token": session,
+        "lease": timedelta(milliseconds=lease_ms),
+        "heartbeat": timedelta(milliseconds=heartbeat_ms),
+        "max_clock_drift_ppm": 10_000,
+    }
+
+
+def roles(session, index, term, **more):
+    owned = [{"slot": 0, "term": term}] if term else []
+    return {"session_id": session, "index": index, "owned": owned, **more}
+
+
+async def promote(nodes, member, **timing):
+    """Makes the member primary under TERM in session OLD. Returns its stream."""
+    stream, _ = await nodes.next("open")
+    stream.send(opened=opened(OLD, **timing))
+    stream.send(roles=roles(OLD, 10, TERM))
+    assert await wait_for_output(member, "promoted") == TERM
+    return stream
+
+
+async def settled(nodes):
+    """Returns a heartbeat that the member sent after it had read all earlier messages, as long as
+    it reads its stream while it sends a few heartbeats."""
+    await nodes.fresh("beats")
+    for _ in range(3):
+        _, beats = await nodes.next("beats")
+    return beats.beats[0]
+
+
+async def test_an_open_keeps_its_request_id_until_it_is_decided(scripted):
+    async with scripted(3) as (nodes, _):
+        stream, first = await nodes.next("open")
+        for reason in ("OUTCOME_UNKNOWN", "UNAVAILABLE", "NOT_LEADER", "TOO_MUCH", "no answer"):
+            if reason != "no answer":
+                stream.send(open_failed={"request_id": first.request_id, "reason": reason})
+            failed = stream.node
+            stream, again = await nodes.next("open")
+            assert again == first, reason
+            assert stream.node is not failed, reason
+        assert first.incarnation  # Nodes recognize a queued request by it.
+
+        stream.send(open_failed={"request_id": first.request_id, "reason": "SESSION_LOST"})
+        stream, second = await nodes.next("open")
+        assert second.request_id != first.request_id
+        stream.send(open_failed={"request_id": first.request_id, "reason": "NOT_FOUND"})
+        stream.end()
+        _, again = await nodes.next("open")
+        assert again == second
+
+
+async def test_an_opened_may_overtake_the_closed_of_the_old_session(scripted):
+    async with scripted(SLOW_STOP="1") as (nodes, member):
+        stream = await promote(nodes, member)
+        stream.send(opened=opened(NEW))
+        stream.send(roles=roles(NEW, 11, TERM + 1))
+        assert await wait_for_output(member, "demoted") == TERM
+        stream.send(closed={"session_id": OLD, "cause": "expired"})
+        stream.send(roles=roles(OLD, 12, 0))
+        stream.send(release_requested={"session_id": OLD, "slot_term": {"term": TERM + 1}})
+        stream.send(opened=opened(NEW))
+        beat = await settled(nodes)
+        assert (beat.session_id, list(beat.taken)) == (NEW, [])
+        member.send_signal(signal.SIGUSR2)
+        assert await wait_for_output(member, "promoted") == TERM + 1
+        assert nodes.received["open"].empty()
+
+
+async def test_late_messages_of_an_ended_session_start_nothing(scripted):
+    async with scripted() as (nodes, member):
+        stream = await promote(nodes, member)
+        stream.node.acknowledges = False
+        stream.send(closed={"session_id": OLD, "cause": "expired"})
+        _, request = await nodes.next("open")
+        assert request.resume_token == OLD
+        stream.send(opened=opened(OLD))
+        stream.send(opened=opened(NEW))
+        stream.send(roles=roles(NEW, 11, TERM + 1))
+        beat = await settled(nodes)
+        assert beat.session_id == NEW
+        stream.send(acks={"acks": [{"session_id": OLD, "sequence": beat.sequence}]})
+        assert not (await settled(nodes)).taken
+        stream.node.acknowledges = True
+        assert await wait_for_output(member, "promoted") == TERM + 1
+
+
+async def test_a_refused_session_is_closed_once_the_work_has_stopped(scripted):
+    async with scripted(SLOW_STOP="1") as (nodes, member):
+        stream = await promote(nodes, member)
+        stream.send(closed={"session_id": OLD, "cause": "refused"})
+        await wait_for_output(member, "demoted")
+        stream.end()
+        await eventually(lambda: len(nodes.streams) == 2)
+        await asyncio.sleep(0.1)  # Time for a message that must not come.
+        assert [kind for kind in ("close", "open") if not nodes.received[kind].empty()] == []
+        member.send_signal(signal.SIGUSR2)
+        assert (await nodes.next("close"))[1].session_id == OLD
+        assert (await nodes.next("open"))[1].resume_token == OLD
+
+
+async def test_a_session_that_opens_while_the_member_leaves_is_closed(scripted):
+    async with scripted(5) as (nodes, member):
+        await nodes.next("open")
+        member.terminate()
+        await wait_for_output(member, "leaving")
+        stream, _ = await nodes.next("open")  # The first node has not answered.
+        stream.send(opened=opened(OLD))
+        stream.send(roles=roles(OLD, 10, TERM))
+        for _ in range(2):  # It is repeated until it is confirmed.
+            stream, close = await nodes.next("close")
+            assert close.session_id == OLD
+        stream.send(closed={"session_id": OLD, "cause": "closed"})
+        assert b"promoted" not in await member.stdout.read()
+        assert await member.wait() == 0
+
+
+async def test_a_leaving_member_works_until_the_routers_have_drained(scripted):
+    async with scripted() as (nodes, member):
+        stream = await promote(nodes, member)
+        stream.send(roles=roles(OLD, 11, TERM, drain_timeout=timedelta(seconds=60)))
+        await settled(nodes)
+        member.terminate()
+        _, handover = await nodes.next("handover")
+        assert (handover.term, handover.leaving) == (TERM, True)
+        assert (await settled(nodes)).taken
+        stream.send(release_requested={"session_id": OLD, "slot_term": {"term": TERM}})
+        await nodes.next("close")
+        assert nodes.received["released"].empty()  # It could be granted the slot again.
+
+
+async def test_terms_and_logs_that_go_back_are_refused(scripted):
+    async with scripted() as (nodes, member):
+        stream = await promote(nodes, member)
+        stream.send(roles=roles(OLD, 9, 0))
+        assert (await settled(nodes)).taken
+        stream.send(roles=roles(OLD, 11, TERM - 1))
+        assert await wait_for_output(member, "demoted") == TERM
+        assert (await nodes.next("released"))[1].slot_terms[0].term == TERM - 1
+        assert "refuses term" in (await settled(nodes)).detail
+        stream.node.header.applied_index = 5
+        assert (await nodes.next("close"))[1].session_id == OLD
+        await nodes.next("open")
+
+
+async def test_work_that_does_not_stop_ends_with_the_process(scripted, tmp_path):
+    async with scripted(SLOW_STOP="1") as (nodes, member):
+        stream = await promote(nodes, member)
+        request = {"slot_term": {"term": TERM}, "timeout": timedelta(milliseconds=200)}
+        stream.send(release_requested={"session_id": OLD, **request})
+        assert await asyncio.wait_for(member.wait(), TIMEOUT_S) == 1
+        assert nodes.received["released"].empty()
+        assert "release_timeout" in (tmp_path / "member.log").read_text()
+
+
+@pytest.mark.parametrize("clock", ["/proc/uptime", "/sys/class/rtc/rtc0/since_epoch"])
+async def test_time_that_only_another_clock_has_counted_ends_the_lease(scripted, clock):
+    """The uptime begins with the process, as in a container that has its own."""
+    async with scripted(MISSED_BY=clock) as (nodes, member):
+        await promote(nodes, member)
+        member.send_signal(signal.SIGHUP)
+        assert await wait_for_output(member, "the lease expired") == TERM
+
+
+@pytest.mark.parametrize("count", [1, 5])
+async def test_further_paths_are_tried_within_the_lease(scripted, count):
+    """Each has a connection of its own, and the older ones stay usable."""
+    async with scripted(count) as (nodes, member):
+        first = await promote(nodes, member, lease_ms=4500)
+        for node in nodes.all:
+            node.acknowledges = False
+        await eventually(lambda: len(nodes.streams) >= 3)
+        assert len({stream.peer for stream in nodes.streams[:3]}) == 3
+        assert len({stream.node for stream in nodes.streams[:3]}) == min(count, 3)
+        stream = first
+        while stream is not nodes.streams[1]:
+            stream, beats = await nodes.next("beats")
+        stream.send(acks={"acks": [{"session_id": OLD, "sequence": beats.beats[0].sequence}]})
+        stream.send(release_requested={"session_id": OLD, "slot_term": {"term": TERM}})
+        await wait_for_output(member, "asked to hand over")
+        assert (await nodes.next("released"))[0] is stream
+
+
+async def test_a_waiting_node_is_not_left_early(scripted):
+    async with scripted(3) as (nodes, member):
+        stream = await promote(nodes, member, lease_ms=6000)
+        stream.node.acknowledges = False
+        _, beats = await nodes.fresh("beats")
+        assert beats.accept_waiting
+        stream.send(waiting={})
+        for _ in range(20):  # They take more than a sixth of the lease.
+            await nodes.next("beats")
+        assert nodes.streams == [stream]
+
+
+async def test_a_member_without_a_lease_tries_other_paths_rarely(scripted):
+    async with scripted() as (nodes, member):
+        stream = await promote(nodes, member, lease_ms=600)
+        stream.node.acknowledges = False
+        await wait_for_output(member, "the lease expired")
+        before = len(nodes.streams)
+        await asyncio.sleep(1.5)
+        assert len(nodes.streams) - before <= 2
+
+
+async def test_a_member_joins_none_of_two_clusters_unless_one_is_named(scripted):
+    def two_clusters(nodes):
+        nodes[1].header.cluster_uid = "b2"
+
+    async with scripted(2, two_clusters) as (nodes, member):
+        await wait_for_output(member, "the endpoints lead to different clusters")
+        assert nodes.streams == []
+    async with scripted(2, two_clusters, COORD_CLUSTER="shop/b2") as (nodes, member):
+        stream, _ = await nodes.next("open")
+        assert stream.metadata["coord-cluster-id-bin"] == b"shop"
+        assert stream.metadata["coord-cluster-uid-bin"] == b"b2"
+
+
+async def test_a_member_leaves_its_cluster_only_for_one_restored_from_it(scripted):
+    async with scripted() as (nodes, member):
+        stream, _ = await nodes.next("open")
+        stream.send(opened=opened(OLD))
+        stream.send(closed={"session_id": OLD, "cause": "expired"})
+        await nodes.next("open")
+        header = stream.node.header
+        header.cluster_uid = "b2"  # Like an older node, it ignores the metadata.
+        stream.send(opened=opened(NEW))
+        await wait_for_output(member, "does not belong to the cluster shop/a1")
+
+        header.node_list.ancestry.restore_epoch = 1
+        header.node_list.ancestry.ancestors.append("shop/a1")
+        while stream.metadata.get("coord-cluster-uid-bin") != b"b2":
+            stream, _ = await nodes.next("open")
+            stream.send(opened=opened(NEW))
+        stream.send(roles=roles(NEW, 1, TERM))
+        assert await wait_for_output(member, "promoted") == TERM

@@ -1,0 +1,115 @@
+// Rule 11: which cluster a member belongs to, whichever one answers at its endpoints.
+
+'use strict'
+
+const { setTimeout: sleep } = require('node:timers/promises')
+const grpc = require('@grpc/grpc-js')
+const { DiscoveryService, NEW_CONNECTION } = require('./api')
+
+const ASK_MS = 2000
+const STRAGGLERS_MS = 500 // How long the other endpoints are awaited after the first answer.
+
+function parse (text) {
+  const [id, uid = ''] = text.split('/')
+  return { id, uid, epoch: 0n }
+}
+
+function identityIn ({ cluster_id: id, cluster_uid: uid, leader, node_list: list }) {
+  const { restore_epoch: epoch = 0, ancestors = [] } = list?.ancestry ?? {}
+  return { id, uid, leader, epoch: BigInt(epoch), ancestors: ancestors.map(parse) }
+}
+
+const format = ({ id, uid }) => uid ? `${id}/${uid}` : id
+const same = (a, b) => a.id === b.id && (a.uid === b.uid || !a.uid || !b.uid)
+const restoredFrom = (a, b) => a.epoch > b.epoch && a.ancestors.some((one) => same(one, b))
+
+class Cluster {
+  constructor (group, { endpoints, credentials, token, cluster }) {
+    Object.assign(this, { group, endpoints, credentials, token })
+    this.named = cluster ? parse(cluster) : null
+    // No session is opened while this is null. A single endpoint cannot disagree with another.
+    this.own = endpoints.length === 1 && !cluster ? parse('') : null
+  }
+
+  /** The metadata of a call that only the nodes of `cluster` serve. */
+  metadata (cluster) {
+    const metadata = new grpc.Metadata()
+    if (this.token) metadata.set('authorization', `Bearer ${this.token}`)
+    if (cluster?.id) metadata.set('coord-cluster-id-bin', Buffer.from(cluster.id))
+    if (cluster?.uid) metadata.set('coord-cluster-uid-bin', Buffer.from(cluster.uid))
+    return metadata
+  }
+
+  /** Whether a response may be used. Older nodes do not check the metadata. */
+  admits (header) {
+    const seen = identityIn(header)
+    if (!this.own.id) this.own = seen
+    if (seen.id !== this.own.id) return false
+    this.own.uid ||= seen.uid // A cluster gets its UID when it is upgraded.
+    return seen.uid === this.own.uid
+  }
+
+  /** The first contact. Throws unless it finds exactly one cluster. */
+  async identify () {
+    const { named } = this
+    const answers = await this._survey()
+    const found = answers
+      .filter((one) => !named || same(one, named) || restoredFrom(one, named))
+      .filter((one) => one.leader || !answers.some((other) => restoredFrom(other, one)))
+    const own = found.find((one) => one.uid) ?? found[0]
+    if (!own || !found.every((one) => same(one, own))) {
+      const problem = own ? 'the endpoints lead to different clusters' : 'the named cluster does not answer'
+      throw new Error(`${problem} (${describe(answers)}): correct the endpoints or the cluster's name`)
+    }
+    this.own = { ...own, uid: own.uid || (named && same(own, named) ? named.uid : '') }
+  }
+
+  /** After a refusal: moves to a cluster that was restored from this one. Throws if there is none. */
+  async followRestore (hasLease) {
+    const answers = await this._survey()
+    const working = answers.filter((one) => one.leader)
+    const restored = working.find((one) => restoredFrom(one, this.own))
+    const others = answers.filter((one) => !same(one, this.own))
+    if (restored && !hasLease() && !working.some((one) => same(one, this.own))) {
+      this.own = restored
+    } else if (others.length) {
+      throw new Error(`an endpoint does not belong to the cluster ${format(this.own)} (${describe(others)}): ` +
+        'correct the endpoints, or restart this member if its cluster is gone for good')
+    }
+  }
+
+  /** Asks all endpoints for their cluster. Throws if none tells. */
+  async _survey () {
+    const answers = []
+    const calls = this.endpoints.map(async (endpoint) => {
+      const answer = { endpoint, ...identityIn(await this._ask(endpoint)) }
+      if (!answer.id) throw new Error(`${endpoint} does not know its cluster yet`)
+      answers.push(answer)
+    })
+    await Promise.any(calls).catch(({ errors }) => { throw errors[0] })
+    await Promise.race([Promise.allSettled(calls), sleep(STRAGGLERS_MS)])
+    return answers
+  }
+
+  async _ask (endpoint) {
+    const client = new DiscoveryService(endpoint, this.credentials, NEW_CONNECTION)
+    const call = (method, request) => new Promise((resolve, reject) => {
+      const options = { deadline: Date.now() + ASK_MS }
+      client[method](request, this.metadata(), options, (error, reply) => error ? reject(error) : resolve(reply.header))
+    })
+    try {
+      return await call('ListNodes', {})
+    } catch (error) {
+      if (error.code !== grpc.status.UNIMPLEMENTED) throw error // As in the first build of 0.1.0.
+      return await call('GetPrimary', { group: this.group, consistency: 'CONSISTENCY_LOCAL' })
+    } finally {
+      client.close()
+    }
+  }
+}
+
+function describe (answers) {
+  return answers.map((one) => `${format(one)} at ${one.endpoint}`).join(', ')
+}
+
+module.exports = { Cluster }
