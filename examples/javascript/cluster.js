@@ -109,7 +109,7 @@ class Cluster {
 }
 
 function describe (answers) {
-  return answers.map((one) => `${format(one)} at ${one.endpoint}`).join(', ')
+  return answers.map((one) => `${format(one)} at ${one.endpoint}`).sort().join(', ')
 }
 
 module.exports = { Cluster }

@@ -177,7 +177,8 @@ class Member {
     this.request ||= randomUUID()
     const rounds = Math.floor(this.openTimeouts / this.streams.cluster.endpoints.length)
     this.openAt = now() + Math.min(OPEN_MS * 2 ** rounds, OPEN_MAX_MS)
-    this.streams.send({ open: { ...this.registration, request_id: this.request } })
+    const withdrawal = this.leaving ? { withdrawn: true, nofailover: true } : {}
+    this.streams.send({ open: { ...this.registration, ...withdrawal, request_id: this.request } })
   }
 
   _sendClose () {

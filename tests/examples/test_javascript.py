@@ -244,13 +244,14 @@ async def promote(nodes, member, **timing):
     return stream
 
 
-async def settled(nodes):
-    """Returns a heartbeat that the member sent after it had read all earlier messages, as long as
-    it reads its stream while it sends a few heartbeats."""
+async def settled(nodes, session=OLD):
+    """Returns the session's fourth heartbeat from now, so that a wrong reaction has time to show."""
     await nodes.fresh("beats")
-    for _ in range(3):
+    seen = []
+    while len(seen) < 4:
         _, beats = await nodes.next("beats")
-    return beats.beats[0]
+        seen += [beat for beat in beats.beats if beat.session_id == session]
+    return seen[-1]
 
 
 async def test_an_open_keeps_its_request_id_until_it_is_decided(scripted):
@@ -284,8 +285,7 @@ async def test_an_opened_may_overtake_the_closed_of_the_old_session(scripted):
         stream.send(roles=roles(OLD, 12, 0))
         stream.send(release_requested={"session_id": OLD, "slot_term": {"term": TERM + 1}})
         stream.send(opened=opened(NEW))
-        beat = await settled(nodes)
-        assert (beat.session_id, list(beat.taken)) == (NEW, [])
+        assert not (await settled(nodes, NEW)).taken
         member.send_signal(signal.SIGUSR2)
         assert await wait_for_output(member, "promoted") == TERM + 1
         assert nodes.received["open"].empty()
@@ -301,10 +301,9 @@ async def test_late_messages_of_an_ended_session_start_nothing(scripted):
         stream.send(opened=opened(OLD))
         stream.send(opened=opened(NEW))
         stream.send(roles=roles(NEW, 11, TERM + 1))
-        beat = await settled(nodes)
-        assert beat.session_id == NEW
+        beat = await settled(nodes, NEW)
         stream.send(acks={"acks": [{"session_id": OLD, "sequence": beat.sequence}]})
-        assert not (await settled(nodes)).taken
+        assert not (await settled(nodes, NEW)).taken
         stream.node.acknowledges = True
         assert await wait_for_output(member, "promoted") == TERM + 1
 
@@ -328,7 +327,8 @@ async def test_a_session_that_opens_while_the_member_leaves_is_closed(scripted):
         await nodes.next("open")
         member.terminate()
         await wait_for_output(member, "leaving")
-        stream, _ = await nodes.next("open")  # The first node has not answered.
+        stream, again = await nodes.next("open")  # The first node has not answered.
+        assert again.nofailover
         stream.send(opened=opened(OLD))
         stream.send(roles=roles(OLD, 10, TERM))
         for _ in range(2):  # It is repeated until it is confirmed.
@@ -342,11 +342,14 @@ async def test_a_session_that_opens_while_the_member_leaves_is_closed(scripted):
 async def test_a_leaving_member_works_until_the_routers_have_drained(scripted):
     async with scripted() as (nodes, member):
         stream = await promote(nodes, member)
-        stream.send(roles=roles(OLD, 11, TERM, drain_timeout=timedelta(seconds=60)))
-        await settled(nodes)
-        member.terminate()
+        minute = timedelta(minutes=1)
+        stream.send(roles=roles(OLD, 11, TERM, drain_timeout=minute, prepare_timeout=minute))
         _, handover = await nodes.next("handover")
-        assert (handover.term, handover.leaving) == (TERM, True)
+        assert (handover.term, handover.prepared) == (TERM, True)
+        stream.send(roles=roles(OLD, 12, TERM, drain_timeout=minute))
+        member.terminate()
+        while handover.prepared or not handover.leaving:
+            _, handover = await nodes.next("handover")
         assert (await settled(nodes)).taken
         stream.send(release_requested={"session_id": OLD, "slot_term": {"term": TERM}})
         await nodes.next("close")
@@ -455,6 +458,7 @@ async def test_a_member_leaves_its_cluster_only_for_one_restored_from_it(scripte
         header.node_list.ancestry.ancestors.append("shop/a1")
         while stream.metadata.get("coord-cluster-uid-bin") != b"b2":
             stream, _ = await nodes.next("open")
-            stream.send(opened=opened(NEW))
+            stream.send(waiting={})
+        stream.send(opened=opened(NEW))
         stream.send(roles=roles(NEW, 1, TERM))
         assert await wait_for_output(member, "promoted") == TERM
