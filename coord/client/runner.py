@@ -480,6 +480,8 @@ class SessionRunner:
                     )
 
     def _handle_opened(self, opened: member_pb2.Opened) -> None:
+        if self._tracker.has_ended(opened.session_id):
+            return  # A repeat from another stream. It does not answer the pending request.
         self._joiner.handle_opened(opened)
         if opened.reports_serving:
             self._reporting_session = opened.session_id

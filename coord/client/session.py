@@ -302,6 +302,9 @@ class LeaseTracker:
         """Whether the term is held, or its work is stopping and the slot was not taken away."""
         return term in (self._terms.get(slot), self._stopping.owned_term(slot))
 
+    def has_ended(self, session: bytes) -> bool:
+        return session in self._ended
+
     def in_failsafe(self, now: MemberMs) -> bool:
         """Whether the member is primary only because of the other members' promises."""
         return self.is_primary(0, now) and now >= (self._deadline or MemberMs(0))

@@ -245,7 +245,7 @@ async def promote(nodes, member, **timing):
 
 
 async def settled(nodes, session=OLD):
-    """Returns the session's fourth heartbeat from now, so that a wrong reaction has time to show."""
+    """The session's fourth heartbeat from now, so that a wrong reaction has time to show."""
     await nodes.fresh("beats")
     seen = []
     while len(seen) < 4:
