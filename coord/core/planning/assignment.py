@@ -148,7 +148,7 @@ class _Assignment:
             # Granting the slot to its last owner is not a failover, so it is allowed.
             self.waiting = blocked[key]
             last = self._eligible.get(slot.last_member)
-            if last is not None and not last.awaiting_report:
+            if last is not None and not (last.awaiting_report or last.session.lock):
                 self._grant(index, last.session)
         if rest:
             self._distribute(rest)
@@ -208,7 +208,7 @@ class _Assignment:
 
     def _resume(self, index: SlotIndex, slot: Slot) -> bool:
         """Grants the slot to its owner's queued session, or reserves it for that session."""
-        if not self._group.spec.resume:
+        if not self._group.spec.resume or self._group.lock:
             return False
         if (queued := self._queued.get(slot.owner)) is not None:
             if self._group.failsafe is not None:

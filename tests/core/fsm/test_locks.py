@@ -180,6 +180,16 @@ def test_a_pause_or_a_drained_zone_keeps_callers_out():
     assert cluster.attempt("b") == ""
 
 
+def test_the_id_of_the_last_holder_gives_no_precedence():
+    cluster = Locks()
+    cluster.wait("a", "b")
+    cluster.apply(SetPause(request_id="pause", group=cluster.group, paused=True))
+    cluster.close("a")
+    cluster.wait("a")
+    cluster.run_planner()
+    assert cluster.primary() == ""
+
+
 def test_a_lock_takes_no_part_in_failsafe_mode():
     cluster = Locks(failsafe_ms=60_000)
     cluster.wait("a", "b")
