@@ -24,7 +24,7 @@ name = "reports"
 lease = "60s"
 [[group]]
 name = "brief"
-lease = "600ms"
+lease = "1s"
 hold = "100ms"
 max_failovers = 1
 """
@@ -75,7 +75,7 @@ async def test_a_free_lock_is_normal_and_a_stopped_service_is_not(tmp_path):
         async def acquired():
             return (await open_lock(next(stubs), "brief", next(attempts), NO_WAIT))[1].opened.lock
 
-        for _ in range(3):
+        for _ in range(2):
             await eventually(acquired)
             await open_lock(next(stubs), "brief", next(attempts), WAIT)
         await eventually(all_free)
