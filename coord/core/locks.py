@@ -40,6 +40,7 @@ def normalize(state: State, opening: Opening) -> Opening:
         weight=100,
         capacity=1,
         nofailover=False,
+        drillable=False,
         reports_serving=False,
         resume=SessionId(b""),
     )

@@ -37,6 +37,15 @@ def test_primary_without_a_successor_fails_the_drain(coordctl, node, monkeypatch
     assert output["leaving"][0]["group"] == "payments"
 
 
+def test_drain_waits_until_a_lock_is_released(coordctl, node, monkeypatch) -> None:
+    monkeypatch.setattr("coord.cli.commands.drain.POLL_INTERVAL_S", 0.001)
+    held = leaving("reports", to="")
+    held.leaving[0].lock = True
+    node.responses["Drain"] = [*[held] * 30, leaving()]
+    node.responses["GetGroup"] = admin_pb2.GetGroupResponse(group={"slots": [{}], "lock": True})
+    assert coordctl("drain", "--zone", "a").exit_code == 0
+
+
 def test_a_dry_run_or_no_wait_returns_at_once(coordctl, node) -> None:
     node.responses["Drain"] = leaving("payments")
     for flag in ("--dry-run", "--no-wait"):

@@ -189,16 +189,18 @@ class DrainResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., moving: _Optional[_Iterable[str]] = ..., leaving: _Optional[_Iterable[_Union[Departure, _Mapping]]] = ...) -> None: ...
 
 class Departure(_message.Message):
-    __slots__ = ("group", "member", "slots", "to")
+    __slots__ = ("group", "member", "slots", "to", "lock")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     slots: int
     to: str
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., slots: _Optional[int] = ..., to: _Optional[str] = ...) -> None: ...
+    lock: bool
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., slots: _Optional[int] = ..., to: _Optional[str] = ..., lock: bool = ...) -> None: ...
 
 class UndrainRequest(_message.Message):
     __slots__ = ("group", "member", "zone", "region", "request_id", "dry_run")

@@ -141,9 +141,10 @@ def _wait_for_moves(
     for _ in range(int((settings.timeout or TIMEOUT_MS) / 1000 / POLL_INTERVAL_S)):
         response = cluster.call(poll, admin_pb2.DrainResponse)
         current = {(item.group, item.member): item for item in response.leaving}
-        progress = any(item.to for item in current.values())
+        progress = any(item.to or item.lock for item in current.values())
         for group, member in sorted((remaining.keys() | moved.keys()) - current.keys()):
-            problem, starting = _check_serving(cluster, group)
+            was_lock = (group, member) in remaining and remaining[group, member].lock
+            problem, starting = ("", False) if was_lock else _check_serving(cluster, group)
             progress |= starting
             if problem:
                 moved[group, member] = problem
@@ -187,5 +188,7 @@ def _format_finished(response: admin_pb2.DrainResponse, target: str) -> Iterator
         reason = (
             f"{item.to} did not take over in time" if item.to else "no other member is eligible"
         )
+        if item.lock:
+            reason = "it has not released the lock yet"
         message = f" ! {item.group}: {item.member}{slots} stays: {reason}"
         yield colorize(wrap(f"{message}; see: coordctl explain {item.group}", indent="   "), WARN)

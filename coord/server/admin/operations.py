@@ -180,7 +180,9 @@ class Operations:
         leaving = self._predict_departures(request)
         await self._submitter.submit(command, call, dry_run=request.dry_run)
         moving = [
-            f"{departure.group}: {departure.member} -> {departure.to or NO_SUCCESSOR}"
+            f"{departure.group}: {departure.member} keeps the lock until it releases it"
+            if departure.lock
+            else f"{departure.group}: {departure.member} -> {departure.to or NO_SUCCESSOR}"
             for departure in leaving[:MOVES_LISTED_MAX]
         ]
         if len(leaving) > MOVES_LISTED_MAX:
@@ -254,9 +256,14 @@ class Operations:
                     self._coordinator.leader_view(), group.name, f"lose {lost}"
                 ).verdicts
                 to = next((verdict.member for verdict in verdicts if verdict.accepted), "")
+                locks = {state.sessions[one].member for one in owners if state.sessions[one].lock}
                 leaving += [
                     admin_pb2.Departure(
-                        group=group.name, member=member, slots=affected[member], to=to
+                        group=group.name,
+                        member=member,
+                        slots=affected[member],
+                        to="" if member in locks else to,
+                        lock=member in locks,
                     )
                     for member in sorted(affected)
                 ]
