@@ -211,3 +211,15 @@ async def test_tls_errors_name_their_cause(tmp_path, fault, cause):
             await nodes.channel(endpoint).unary_unary("/test.Service/Call")(b"")
         with pytest.raises(Unavailable, match=cause):
             raise nodes.note_failure(endpoint, failure.value)
+
+
+async def test_a_member_in_the_background_joins_when_its_token_is_corrected(tmp_path):
+    file = tmp_path / "token"
+    file.write_text("wrong")
+    async with (
+        token_node("right") as (address, _),
+        coord.Member("g", "a", endpoints=address, token=file, join_in_background=True) as member,
+    ):
+        await eventually(lambda: "token" in member.connection().cause)
+        file.write_text("right")
+        await eventually(lambda: member.connection().state == "connected")
