@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from coord.agent.actions import Apply, Grant
@@ -18,7 +19,14 @@ from coord.client.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.core.replication import shorten
-from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
+from coord.errors import (
+    CoordError,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unauthenticated,
+    Unavailable,
+)
 from coord.interfaces import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
@@ -128,7 +136,11 @@ class GroupMembership:
         await self.member.__aexit__(None, None, None)
 
     def step_down(self, slot: int) -> None:
-        self._tasks.start(self.member.step_down(slot))
+        async def step_down() -> None:
+            with suppress(NotFound):  # The slot has been removed from the group.
+                await self.member.step_down(slot)
+
+        self._tasks.start(step_down())
 
     def confirm_stopped(self) -> None:
         """No process works under the revoked grant any more, so its slot may move."""

@@ -14,11 +14,13 @@ from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
 from coord.client.joining import closed_error
-from coord.client.records import HEALTH, ConnectionStatus, Grant, Primary
+from coord.client.records import HEALTH, ConnectionStatus, Grant, Health, Primary
 from coord.client.registration import Registration
 from coord.client.runner import SessionRunner
 from coord.client.runtime import fork
+from coord.client.runtime.loop_binding import LoopBinding
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
+from coord.client.slots import SlotCheck, check_slot_number
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory
@@ -162,6 +164,7 @@ class Member(MemberAliases):
         self._end_stuck_callbacks = end_stuck_callbacks
         self._failsafe = Addresses(failsafe_address, failsafe_listen)
         self._runner: SessionRunner | None = None
+        self._loop = LoopBinding("member")
         self._start_lock = asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._left_block = False
@@ -205,7 +208,12 @@ class Member(MemberAliases):
 
     def term(self, slot: int = 0) -> int | None:
         """The slot's term (its fencing token), or None if this member is not its primary."""
-        return None if self._runner is None else self._runner.ownership.term(slot)
+        if (runner := self._runner) is None:
+            return None
+        term = runner.ownership.term(slot)
+        if term is None and slot != 0:
+            runner.slots.warn_if_missing(slot)
+        return term
 
     def terms(self) -> dict[int, int]:
         """Slot -> term, for every slot that this member owns right now."""
@@ -252,18 +260,24 @@ class Member(MemberAliases):
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner as last reported to this member; may be stale. Not reported in groups of
         more than 16 slots."""
-        return None if self._runner is None else self._runner.owners.get(slot)
+        if self._runner is None:
+            return None
+        self._runner.slots.warn_if_missing(slot)
+        return self._runner.owners.get(slot)
 
     async def until_primary(self, slot: int = 0) -> Grant:
         """Waits until this member owns the slot. Does not wait for `on_promote` to finish. Raises
-        Unavailable if `close` is called meanwhile."""
+        Unavailable if `close` is called meanwhile, and NotFound if the group has no such slot."""
         runner = self._require_runner()
+        check = SlotCheck(runner.slots, slot)
 
         def closed() -> bool:
             # After an `async with` block, programs cancel their waiting tasks and expect no error.
             return runner.leaving and not self._left_block
 
-        await runner.changes.until(lambda: runner.ownership.term(slot) is not None or closed())
+        await runner.changes.until(
+            lambda: runner.ownership.term(slot) is not None or closed() or check.raise_if_missing()
+        )
         if closed():
             raise closed_error(f"{self.group}/{self.member}")
         return Grant(self.group, slot, runner.ownership.term(slot) or 0)
@@ -282,19 +296,29 @@ class Member(MemberAliases):
 
         If the work raises, the member logs that and steps down, as for `on_promote`. If it returns,
         the member stays primary. In both cases it starts again at the next promotion.
+
+        Raises NotFound if the group has no such slot. If the slot is removed later, this waits for
+        its return.
         """
         await WorkRunner(self._require_runner(), work, slot, stop_margin_ms).run()
 
     async def step_down(self, slot: int = 0) -> None:
         """Gives up a slot in favour of another eligible member. Returns once the work has stopped
         and the release is queued; in a callback or the work, it does not wait. Does nothing unless
-        this member is primary. The group's routers, if any, drain first."""
-        if self.is_primary(slot):
-            await self._require_runner().step_down(slot)
+        this member is primary. The group's routers, if any, drain first. Raises NotFound if the
+        group has no such slot."""
+        check_slot_number(slot)
+        self._loop.check()
+        if (runner := self._runner) is None or runner.ownership.inherited:
+            return
+        if runner.ownership.term(slot) is not None:
+            await runner.step_down(slot)
+        elif runner.ownership.lease_ms and not runner.leaving:
+            await runner.slots.require(slot)
 
     def report(
         self,
-        health: str = "healthy",
+        health: Health = "healthy",
         detail: str = "",
         progress: int | None = None,
         *,
@@ -323,8 +347,8 @@ class Member(MemberAliases):
 
     def send_heartbeat(self) -> None:
         """Sends a heartbeat now. Later ones follow it at the usual interval."""
-        if self._runner is not None:
-            self._runner.expedite_heartbeat()
+        if (runner := self._runner) is not None and not runner.ownership.inherited:
+            self._loop.call(runner.expedite_heartbeat)
 
     async def register_child(self, pid: int) -> None:
         """Await this BEFORE a child process works under this member's terms, so that the witness
@@ -343,19 +367,26 @@ class Member(MemberAliases):
         raises AlreadyExists if the other process keeps renewing that lease, NotFound if there is no
         such group, and Unavailable if no node answers for `open_timeout_ms`.
 
+        A start that fails or is cancelled closes the member first, and may be repeated. Until it is
+        closed, the member belongs to this event loop, and raises Conflict in any other.
+
         With `join_in_background`, it neither waits for a node nor raises these errors. It still
         raises for a mistake on this host, such as a certificate file that does not exist.
         """
-        fork.note_open(self)
+        fork.require_usable_grpc()
+        if self._loop.claim():
+            self._start_lock = asyncio.Lock()
         async with self._start_lock:
             if self._closing is not None and not self._closing.done():
                 await asyncio.wait({self._closing})
             if self._runner is None or self._runner.closed:
                 self._closing, self._left_block, self._block_failed = None, False, False
+                self._loop.claim()
+                fork.note_open(self)
                 try:
                     await self._join()
                 except BaseException:
-                    fork.note_closed(self)
+                    await self._undo_start()
                     raise
 
     async def close(self) -> None:
@@ -365,14 +396,14 @@ class Member(MemberAliases):
         runner = self._runner
         if runner is not None and runner.ownership.inherited:
             return  # The session belongs to the parent process.
-        if self._closing is None or self._closing.cancelled():
-            self._closing = asyncio.create_task(self._leave())
+        self._loop.check()
+        closing = self._begin_closing()
         if runner is not None and runner.callbacks.caller is not None:
             # Leaving waits for the caller. One step begins it, and one delivers the cancellation.
             await asyncio.sleep(0)
             await asyncio.sleep(0)
-        elif not self._closing.done():
-            await asyncio.shield(self._closing)
+        elif not closing.done():
+            await asyncio.shield(closing)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -411,21 +442,32 @@ class Member(MemberAliases):
             failsafe=self._failsafe,
         )
         self._runner.set_report(self._report)
-        try:
-            if self._join_in_background:
-                # A token function may depend on a service that is down too.
-                await self._runner.open_in_background(
-                    self._open_timeout_ms, read_credentials=not callable(self._token)
-                )
-                return
-            await self._runner.open(self._open_timeout_ms)
-            await self._registration.wait_saved()
-        except BaseException:
-            if self._runner.leaving or self.terms():
-                await self.close()  # Work may have started already.
-            else:
-                await self._runner.close()
-            raise
+        if self._join_in_background:
+            # A token function may depend on a service that is down too.
+            await self._runner.open_in_background(
+                self._open_timeout_ms, read_credentials=not callable(self._token)
+            )
+            return
+        await self._runner.open(self._open_timeout_ms)
+        await self._registration.wait_saved()
+
+    async def _undo_start(self) -> None:
+        """Delays a cancellation until it is done: the caller has no member that it would close, and
+        may end the event loop next."""
+        cancelled = None
+        while not (closing := self._begin_closing()).done():
+            try:
+                await asyncio.wait({closing})
+            except asyncio.CancelledError as error:
+                cancelled = error
+        self._release_loop()
+        if cancelled is not None:
+            raise cancelled
+
+    def _begin_closing(self) -> asyncio.Task[None]:
+        if self._closing is None or self._closing.cancelled():
+            self._closing = asyncio.create_task(self._leave())
+        return self._closing
 
     async def _leave(self) -> None:
         runner = self._runner
@@ -433,12 +475,18 @@ class Member(MemberAliases):
             return
         try:
             if not self._block_failed:
-                await self._drain_routers()
+                await runner.handover.drain(leaving=True)
             await runner.leave()
         finally:
-            await runner.close()
-            fork.note_closed(self)
-        await self._registration.wait_saved()
+            try:
+                await runner.close()
+                await self._registration.wait_saved()
+            finally:
+                self._release_loop()
+
+    def _release_loop(self) -> None:
+        fork.note_closed(self)
+        self._loop.release()
 
     async def _drain_routers(self) -> None:
         """The first step of leaving. The agent takes it before it stops its program."""
@@ -456,4 +504,7 @@ class Member(MemberAliases):
             raise Unavailable("the member has not joined yet: use `async with`, or await start()")
         if self._runner.ownership.inherited:
             raise Unavailable("this member belongs to the parent process, which forked this one")
+        self._loop.check()
+        if self._loop.is_foreign:
+            raise closed_error(f"{self.group}/{self.member}")
         return self._runner

@@ -21,6 +21,8 @@ from coord.client.records import (
     primary_from_proto,
 )
 from coord.client.runtime import fork
+from coord.client.runtime.loop_binding import LoopBinding, in_one_loop
+from coord.client.slots import check_slot_number
 from coord.client.transport.channel import OPTIONS, Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool
@@ -50,9 +52,12 @@ class Client:
     >>> asyncio.run(find())
     ('gateway-1', '10.0.0.1:9001')
 
-    Every method raises NotFound for an unknown group, and Unavailable when no node has answered
-    within `timeout_ms`. An overloaded node counts as unreachable. It raises Conflict if the
-    endpoints disagree at the first contact, or if all of them lead to another cluster.
+    Every method raises NotFound for an unknown group or slot, and Unavailable when no node has
+    answered within `timeout_ms`. An overloaded node counts as unreachable. It raises Conflict if
+    the endpoints disagree at the first contact, or if all of them lead to another cluster.
+
+    A client serves one event loop at a time, and raises Conflict in any other. The next loop may
+    use it once the client or its loop has been closed. A watch stays with its first loop.
     """
 
     @accept_old_keywords
@@ -83,6 +88,7 @@ class Client:
             options=OPTIONS,
         )
         self._pool.stragglers_max_s = timeout_ms / 4000
+        self._loop = LoopBinding("client", outlives_loop=True)
         weakref.finalize(self, self._pool.abandon)
 
     async def start(self) -> None:
@@ -93,7 +99,9 @@ class Client:
     async def close(self) -> None:
         """Closes the connections. May be called repeatedly."""
         if not fork.is_inherited():
+            await self._claim_loop()
             await self._pool.close()
+            self._loop.release()
             fork.note_closed(self)
 
     async def __aenter__(self) -> Self:
@@ -116,11 +124,13 @@ class Client:
         The read is linearizable. With `local`, the node answers from its own state, which is faster
         and works without a majority, but may be stale.
         """
+        if not key:
+            check_slot_number(slot)
         consistency = (
             discovery_pb2.CONSISTENCY_LOCAL if local else discovery_pb2.CONSISTENCY_LINEARIZABLE
         )
         request = discovery_pb2.GetPrimaryRequest(
-            group=group, slot=slot, key=key, consistency=consistency
+            group=group, slot=0 if key else slot, key=key, consistency=consistency
         )
         response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
         return primary_from_proto(response.slot)
@@ -133,10 +143,12 @@ class Client:
 
     async def check_term(self, group: str, term: int, slot: int = 0) -> bool:
         """Whether `term` is the newest granted and its owner has not released it. Linearizable."""
+        check_slot_number(slot)
         request = discovery_pb2.CheckTermRequest(group=group, slot=slot, term=term)
         response = await self._call("CheckTerm", request, discovery_pb2.CheckTermResponse)
         return bool(response.current)
 
+    @in_one_loop
     async def watch(self, group: str | None = None) -> AsyncGenerator[Change, None]:
         """Yields the current state of every group (or of one), then each change.
 
@@ -156,16 +168,17 @@ class Client:
             for one in response.groups:
                 yield change_from_proto(one, response)
 
+    @in_one_loop
     async def updates(
         self, group: str | None = None, after_index: int = 0
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
         """Like `watch`, but yields the protobuf messages, for tools that need every field."""
-        fork.note_open(self)
         pool, cluster_id, silence_s = self._pool, "", SILENCE_S
         await self._prepare()
         while True:
             endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
+            await self._claim_loop()
             request = discovery_pb2.WatchRequest(
                 group=group or "", after_index=after_index, progress=True
             )
@@ -218,13 +231,13 @@ class Client:
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
-        fork.note_open(self)
         pool, deadline_ms = self._pool, self._clock.member_ms() + self._timeout_ms
         await self._prepare()
         errors: dict[str, CoordError] = {}
         while True:
             endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
+            await self._claim_loop()
             left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
@@ -246,7 +259,15 @@ class Client:
                 raise errors[endpoint]
             pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
 
+    async def _claim_loop(self) -> None:
+        """Precedes each attempt, because `close` may have come in between."""
+        if self._loop.claim():
+            await self._pool.close_after_loop()
+
     async def _prepare(self) -> None:
+        fork.require_usable_grpc()
+        await self._claim_loop()
+        fork.note_open(self)
         await self._pool.load_credentials(self._timeout_ms)
         await self._pool.identify(self._timeout_ms / 2000)
         self._pool.follow_nodes()

@@ -36,6 +36,8 @@ waits 10 s for that."""
 REOPEN_MS = 1_000
 """Delay between attempts to reopen a session that the coordinator rejects, for example because
 another process uses this member's id. Such errors need an operator."""
+WITHDRAW_STEP_MS = 350
+"""How long each of the three steps of `Joiner.withdraw` waits for an answer."""
 REOPEN_MAX_MS = 5_000
 """In the background, that delay grows by a quarter with each attempt, up to this. Every worker of a
 web server may be refused for days, and each refusal costs the nodes a log entry."""
@@ -78,6 +80,9 @@ class Joiner:
         self._last_error = NO_ANSWER
         self._timeouts = 0
         """Consecutive nodes that did not open a session in time."""
+        self._unanswered = False
+        """The latest request may open a session, or may have done so."""
+        self._was_delivered = False
         self._in_background = False
         self._reopen_ms = REOPEN_MS
 
@@ -107,6 +112,8 @@ class Joiner:
             self.has_joined = True
         else:
             await self._pool.identify(timeout_ms / 2000)
+            if self._leaving():
+                raise closed_error(f"{self._group}/{self._member}")
             self.request_session()
         self._streams.connect()
         name, clock, predecessor = f"{self._group}/{self._member}", self._pool.clock, None
@@ -144,7 +151,7 @@ class Joiner:
             raise Unavailable(
                 f"no node confirmed a session for member '{self._member}' of group '{self._group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
-                f"half of the nodes running? If a session was opened, it ends with its lease"
+                f"half of the nodes running?"
             )
 
     def request_session(self) -> None:
@@ -152,7 +159,24 @@ class Joiner:
         self._requests += 1
         self.requested_ms = self._pool.clock.member_ms() if self._requests == 1 else None
         self._registration.begin()
+        self._unanswered, self._was_delivered = True, False
         self.send_pending_open()
+
+    async def withdraw(self) -> None:
+        """Keeps an unanswered request from leaving a session behind, which could hold slots for a
+        whole lease. Call it when the member is leaving, so that it closes a session that opens.
+
+        The answer is usually about to arrive. Otherwise the node, and then another, is asked to end
+        the session by itself.
+        """
+        self.cancel_timer()
+        if not (self._unanswered and (self._was_delivered or self._streams.connected)):
+            return
+        self._registration.withdraw()
+        for step in (lambda: None, self.send_pending_open, self._streams.switch_node):
+            step()
+            if await self._changes.until(lambda: not self._unanswered, WITHDRAW_STEP_MS):
+                return
 
     def send_pending_open(self) -> None:
         if not self._registration.pending:
@@ -168,6 +192,7 @@ class Joiner:
     def handle_opened(self, opened: member_pb2.Opened) -> None:
         self._registration.opened(opened.resume_token)
         self.has_joined, self._timeouts, self._reopen_ms = True, 0, REOPEN_MS
+        self._unanswered = False
         self._monitor.confirmed()
 
     def handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
@@ -182,7 +207,12 @@ class Joiner:
         if not self._registration.pending:
             return
         repeated, self._last_error = str(error) == self._last_error, str(error)
-        if isinstance(error, SessionLost):
+        if isinstance(error, Rejected) and not isinstance(error, TooMuch):
+            self._unanswered = False
+        if self._leaving() and not self._unanswered:
+            self._registration.pending = False
+            self._changes.notify()
+        elif isinstance(error, SessionLost):
             self.request_session()  # This request's session has already ended.
         elif isinstance(error, TooMuch) or not isinstance(error, Rejected):
             self._streams.switch_node()
@@ -212,6 +242,7 @@ class Joiner:
     def _timed_out(self) -> None:
         if self._registration.pending:
             self._timeouts += 1
+            self._was_delivered |= self._streams.connected
             self._monitor.failed(Unavailable(NO_ANSWER))
             self._streams.switch_node()
 

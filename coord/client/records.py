@@ -2,12 +2,14 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, TypeAlias
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.compat import add_aliases
 from coord.core.replication import Replication
 from coord.wire.replication import decode_replication
+
+Health: TypeAlias = Literal["healthy", "degraded", "failed"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +54,7 @@ class MemberStatus:
     address: str = ""
     zone: str = ""
     region: str = ""
-    health: str = "healthy"
+    health: Health = "healthy"
     detail: str = ""
     progress: int | None = None
     slots: tuple[int, ...] = ()
@@ -93,7 +95,7 @@ class ConnectionStatus:
     """The latest reason why it is not connected, as text for people. Empty while it is."""
 
 
-HEALTH = {
+HEALTH: dict[Health, types_pb2.Health] = {
     "healthy": types_pb2.HEALTH_HEALTHY,
     "degraded": types_pb2.HEALTH_DEGRADED,
     "failed": types_pb2.HEALTH_FAILED,

@@ -86,6 +86,12 @@ class Registration:
         self._open_request.request_id = self._rng.token(16).hex()
         self.pending = True
 
+    def withdraw(self) -> None:
+        """From now on, the request asks for the end of its session. If it opens one first, that
+        gets no slot, even from a node of an older release."""
+        self._open_request = member_pb2.Open.FromString(self._open_request.SerializeToString())
+        self._open_request.withdrawn = self._open_request.nofailover = True
+
     def message(self) -> member_pb2.SessionRequest:
         return member_pb2.SessionRequest(open=self._open_request)
 

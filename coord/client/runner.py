@@ -47,6 +47,7 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.slots import SlotCount
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
 from coord.core.state import ROUTED_SLOT
@@ -118,6 +119,7 @@ class SessionRunner:
             has_session=lambda: self._tracker.session is not None,
             leaving=lambda: self.leaving,
         )
+        self.slots = SlotCount(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
         self.handover = Handover(self._tracker, pool.clock, self.changes, self._streams.send)
         self._failsafe = FailsafeRunner(
@@ -171,6 +173,8 @@ class SessionRunner:
         """Waits until a session is open. Raises Rejected if the coordinator refuses it, and
         Unavailable if no node answers for `timeout_ms`."""
         await self._pool.load_credentials(timeout_ms)
+        if self.leaving:
+            raise closed_error(self._name)
         if isinstance(self._tracker, HandoffTracker):
             self._run_actions(self._tracker.resume(self._now()))
             self._failsafe.follow_roles()
@@ -198,6 +202,7 @@ class SessionRunner:
         if not await self._wait_until_stopped():
             log.error("work did not stop in time; its slots move when the lease ends")
             return
+        await self._joiner.withdraw()
         if await self._releases.wait_close_confirmed() and self._joiner.has_joined:
             self._registration.closed()
 
@@ -233,6 +238,7 @@ class SessionRunner:
         self.callbacks.close()
         await self._failsafe.close()
         await self._streams.close()
+        await self.slots.close()
         await self._pool.close()
 
     async def step_down(self, slot: int) -> None:
@@ -431,6 +437,7 @@ class SessionRunner:
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
                 if roles.session_id == tracker.session:
+                    self.slots.follow_roles(roles)
                     self.handover.follow_roles(roles)
                     self.serving.start_is_limited = roles.HasField("serve_timeout")
                 owned = {entry.slot: entry.term for entry in roles.owned}

@@ -8,12 +8,15 @@ and choice of node.
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 import grpc.aio
 
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
+from coord.client.callbacks.sequencer import Callback
+from coord.client.runtime.loop_binding import LoopBinding
+from coord.client.sync import MemberOptions
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
@@ -40,7 +43,8 @@ BATCHES_PER_INTERVAL_MAX: Final = 3
 
 
 class SharedConnection(SharedConnectionAliases):
-    """Creates members that share their connections. They must all run in one event loop.
+    """Creates members that share their connections. Those that are started at the same time must
+    run in one event loop: in any other, `start` raises Conflict.
 
     shared = coord.SharedConnection(endpoints=["10.0.0.1:7101", "10.0.0.2:7101"])
     async with shared.member("payments", "gateway-1"), shared.member("orders", "worker-1"):
@@ -81,14 +85,35 @@ class SharedConnection(SharedConnectionAliases):
         self._multiplex = True
         self._pool: StreamFactory | None = None
         self._members: dict[Member, None] = {}
+        self._loop = LoopBinding("shared connection")
 
-    def member(self, group: str, member: str, **options: Any) -> Member:
+    def member(
+        self,
+        group: str,
+        member: str,
+        *,
+        on_promote: Callback | None = None,
+        on_demote: Callback | None = None,
+        on_at_risk: Callback | None = None,
+        **options: Unpack[MemberOptions],
+    ) -> Member:
         """Creates a `Member` on these connections. `options` are its other keyword arguments."""
-        created = Member(group, member, endpoints=self._endpoints, **self._options, **options)
+        own: dict[str, Any] = {**options}
+        created = Member(
+            group,
+            member,
+            endpoints=self._endpoints,
+            on_promote=on_promote,
+            on_demote=on_demote,
+            on_at_risk=on_at_risk,
+            **self._options,
+            **own,
+        )
         created.pool_factory = lambda: self._attach(created)
         return created
 
     def _attach(self, member: Member) -> StreamFactory:
+        self._loop.claim()
         if self._pool is None:
             self._pool = StreamFactory(self._endpoints, **self._options)
         self._members[member] = None
@@ -106,6 +131,7 @@ class SharedConnection(SharedConnectionAliases):
                 self._align_timer.cancel()
                 self._align_timer = None
             pool, self._pool = self._pool, None
+            self._loop.release()
             await pool.close()
 
     def note_heartbeat_interval(self, interval_s: float) -> None:

@@ -8,6 +8,7 @@ import asyncio
 import contextvars
 import threading
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from queue import SimpleQueue
 from types import TracebackType
@@ -22,14 +23,18 @@ from coord.client.callbacks.blocking_calls import (
 )
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.spawned import package_of
-from coord.client.records import Change, ConnectionStatus, Grant, MemberStatus, Primary
+from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.session import LeaseTracker
 from coord.client.transport.channel import Tls, Token
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
-from coord.errors import Unavailable
+from coord.errors import CoordError, Unavailable
 from coord.interfaces import Clock, RandomSource
+from coord.system import monotonic_s
+
+UNDO_START_S = 3.0
+"""Enough to withdraw a request for a session, and to close the session."""
 
 
 class MemberOptions(TypedDict, total=False):
@@ -128,7 +133,28 @@ class Member(SyncMemberAliases):
         """Joins the group, as `coord.Member.start` does. In a server that forks workers, call it
         in the worker."""
         self._closing = False
-        self._calls.run(self._member.start())
+        joined = self._member._runner is not None and not self._member._runner.leaving
+        try:
+            self._calls.run(self._member.start())
+        except CoordError:
+            raise
+        except BaseException:
+            if self._calls.used and not joined:
+                self._undo_start()
+            raise
+
+    def _undo_start(self) -> None:
+        """After KeyboardInterrupt or an exception from a signal handler, the start may have
+        succeeded, or may still be ending. The process must not exit before its session is closed,
+        so further interruptions are ignored for a short time."""
+        closed = contextvars.Context().run(self._calls.submit, self._close())
+        if current_call.get() is not None:
+            return
+        deadline_s = monotonic_s() + UNDO_START_S
+        while not closed.done() and (left_s := deadline_s - monotonic_s()) > 0:
+            with suppress(BaseException):
+                closed.result(left_s)
+        closed.result()
 
     def close(self) -> None:
         """Stops the work and leaves the group. May be called repeatedly, from any thread and from
@@ -248,7 +274,7 @@ class Member(SyncMemberAliases):
 
     def report(
         self,
-        health: str = "healthy",
+        health: Health = "healthy",
         detail: str = "",
         progress: int | None = None,
         *,

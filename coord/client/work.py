@@ -11,6 +11,7 @@ from coord.client.callbacks.spawned import POLL_MS, Spawned
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
 from coord.client.runtime.timers import DeadlineTimer
+from coord.client.slots import SlotCheck
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
@@ -27,8 +28,7 @@ class WorkRunner:
 
     def __init__(self, runner: SessionRunner, work: Work, slot: int, margin_ms: int | None) -> None:
         check_callback("work", work, "grant")
-        if slot < 0:
-            raise InvalidArgument(f"slot must be 0 or more, not {slot}")
+        self._slot_check = SlotCheck(runner.slots, slot)
         self._runner = runner
         self._work = work
         self._slot = slot
@@ -63,7 +63,7 @@ class WorkRunner:
         outer = caller.spawned if caller else None
         while True:
             await runner.changes.until(
-                lambda: runner.leaving or self._startable_grant() is not None
+                lambda: runner.leaving or self._check_slot() or self._startable_grant() is not None
             )
             if runner.leaving:
                 return
@@ -78,6 +78,15 @@ class WorkRunner:
                     "work returned nothing to await: define it with `async def`, or use "
                     "coord.sync.Member for blocking work"
                 )
+
+    def _check_slot(self) -> bool:
+        """Raises NotFound, or else returns False. A slot that is removed later is no error: that
+        would end every process of the service at once."""
+        if not self._slot_check.has_existed:
+            self._slot_check.raise_if_missing()
+        elif self._slot >= self._runner.slots.reported > 0:
+            self._runner.slots.warn_if_missing(self._slot)
+        return False
 
     def _startable_grant(self) -> Grant | None:
         grant = self._runner.callbacks.ready_grant(self._slot)

@@ -51,7 +51,7 @@ class Waiters:
         self._attached: dict[Handle, _Attached] = {}
         self._handles: dict[SessionId, Handle] = {}
         self._by_group: dict[GroupName, dict[Handle, None]] = {}
-        self._role_settings: dict[GroupName, tuple[int, bool]] = {}
+        self._role_settings: dict[GroupName, tuple[int, bool, int]] = {}
         """As of the last change of each group that has attached sessions."""
         self.outcomes: dict[str, list[asyncio.Future[Outcome]]] = {}
         """By request id: one future for each caller."""
@@ -182,13 +182,17 @@ class Waiters:
             self._deliver(state, event)
 
     def _role_settings_changed(self, state: State, group: GroupName) -> bool:
-        """Whether the release timeout or the pause has changed, which the roles contain. Sending
-        them on every change of the group would cost each member a message whenever one joins."""
+        """Whether a setting has changed that the roles contain. Sending them on every change of the
+        group would cost each member a message whenever one joins."""
         if group not in self._by_group or group not in state.groups:
             return False
         previous = self._role_settings.get(group)
         record = state.groups[group]
-        self._role_settings[group] = (record.spec.release_timeout_ms, record.pause is not None)
+        self._role_settings[group] = (
+            record.spec.release_timeout_ms,
+            record.pause is not None,
+            len(record.slots),
+        )
         return previous != self._role_settings[group]
 
     def _affected(

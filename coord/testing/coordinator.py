@@ -8,6 +8,7 @@ from typing import Any
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.session import STOP_TIMEOUT_MS
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
+from coord.core.spec import UINT32_MAX
 from coord.interfaces import Clock, RandomSource
 
 ENDPOINT = "in-memory:1"
@@ -74,6 +75,7 @@ class InMemoryCoordinator:
         self._index += 1
         member, address = self._open.member, self._open.address
         roles = member_pb2.Roles(session_id=self.session, index=self._index)
+        roles.slot_count = UINT32_MAX  # The test may name any slot.
         for slot, term in self.owned.items():
             roles.owned.add(slot=slot, term=term)
             roles.slots.append(

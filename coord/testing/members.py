@@ -1,10 +1,12 @@
 """Members for unit tests: the real classes, connected to a coordinator in memory."""
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, Unpack
 
 from coord.client import aio, sync
+from coord.client.callbacks.sequencer import Callback
 from coord.client.records import Grant
+from coord.client.sync import MemberOptions
 from coord.testing.controls import Controls
 from coord.testing.coordinator import ENDPOINT
 
@@ -31,8 +33,24 @@ class Member(aio.Member):
     The methods below raise TimeoutError if the code under test has not reacted after 15 s.
     """
 
-    def __init__(self, group: str, member: str, **options: Any) -> None:
-        super().__init__(group, member, **_in_memory(options))
+    def __init__(
+        self,
+        group: str,
+        member: str,
+        *,
+        on_promote: Callback | None = None,
+        on_demote: Callback | None = None,
+        on_at_risk: Callback | None = None,
+        **options: Unpack[MemberOptions],
+    ) -> None:
+        super().__init__(
+            group,
+            member,
+            on_promote=on_promote,
+            on_demote=on_demote,
+            on_at_risk=on_at_risk,
+            **_in_memory(options),
+        )
         self._controls = Controls(self)
 
     async def promote(self, slot: int = 0, *, term: int | None = None, wait: bool = True) -> Grant:
@@ -72,8 +90,24 @@ class SyncMember(sync.Member):
     The work of `run_while_primary` runs in another thread, so it may begin after `promote` returns.
     """
 
-    def __init__(self, group: str, member: str, **options: Any) -> None:
-        super().__init__(group, member, **_in_memory(options))
+    def __init__(
+        self,
+        group: str,
+        member: str,
+        *,
+        on_promote: Callable[[Grant], object] | None = None,
+        on_demote: Callable[[Grant], object] | None = None,
+        on_at_risk: Callable[[Grant], object] | None = None,
+        **options: Unpack[MemberOptions],
+    ) -> None:
+        super().__init__(
+            group,
+            member,
+            on_promote=on_promote,
+            on_demote=on_demote,
+            on_at_risk=on_at_risk,
+            **_in_memory(options),
+        )
         self._controls = Controls(self._member)
 
     def promote(self, slot: int = 0, *, term: int | None = None, wait: bool = True) -> Grant:

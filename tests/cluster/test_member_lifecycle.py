@@ -1,9 +1,9 @@
-"""Restarts under the same member id, and failed promotions, on real nodes."""
+"""Restarts, failed starts and promotions, and unknown slots, on real nodes."""
 
 import asyncio
 import re
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -11,8 +11,10 @@ import pytest
 import pytest_asyncio
 
 import coord
+from coord.api.v1 import member_pb2
+from coord.client.slots import SlotCount
 from coord.daemon.local import LocalCluster, spawn
-from coord.errors import AlreadyExists
+from coord.errors import AlreadyExists, InvalidArgument, NotFound
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
@@ -23,6 +25,9 @@ GROUPS = "".join(
     f'[[group]]\nname = "{name}"\nlease = "2s"\n' for name in ("payments", "twice", "failing")
 )
 GROUPS += '[[group]]\nname = "hanging"\nserve_timeout = "3s"\n'
+GROUPS += "".join(f'[[group]]\nname = "{name}"\nslots = 40\n' for name in ("large", "resized"))
+LONG_LEASE_S = 30
+GROUPS += f'[[group]]\nname = "long"\nlease = "{LONG_LEASE_S}s"\n'
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -109,3 +114,107 @@ async def restart_nodes_during_the_wait(cluster, gateway, log):
     for name in cluster.nodes:
         await cluster.start(name)
     await cluster.ready()
+
+
+@asynccontextmanager
+async def losing_replies(endpoint, after):
+    """Yields a proxy on which no reply passes once a client has sent the bytes `after`."""
+    muted = False
+
+    async def copy(reader, writer, is_reply):
+        nonlocal muted
+        with suppress(ConnectionError), closing(writer):
+            while data := await reader.read(65536):
+                muted |= after in data
+                if not (muted and is_reply):
+                    writer.write(data)
+
+    async def forward(reader, writer):
+        node_reader, node_writer = await asyncio.open_connection(*endpoint.split(":"))
+        await asyncio.gather(copy(reader, node_writer, False), copy(node_reader, writer, True))
+
+    async with await asyncio.start_server(forward, "127.0.0.1", 0) as proxy:
+        yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+
+
+async def test_a_start_that_never_sees_opened_leaves_no_session(cluster):
+    async with (
+        losing_replies(cluster.endpoints[0], after=b"deaf-member") as proxy,
+        coord.Client(cluster.endpoints) as client,
+    ):
+        member = coord.Member("long", "deaf-member", endpoints=proxy, discover=False)
+        starting = asyncio.create_task(member.start())
+        await eventually(partial(client.primary, "long"), ignoring=(NotFound,))
+        starting.cancel()
+        await asyncio.wait({starting})
+    async with coord.Member("long", "b", endpoints=cluster.endpoints) as successor:
+        await asyncio.wait_for(successor.until_primary(), LONG_LEASE_S / 2)
+
+
+async def resize(cluster, group, slots):
+    command = [Path(sys.executable).with_name("coordctl"), "-e", ",".join(cluster.endpoints)]
+    process = await asyncio.create_subprocess_exec(
+        *command, "group", "set", group, "--slots", str(slots)
+    )
+    assert await process.wait() == 0
+
+
+async def idle(grant):
+    await asyncio.Future()
+
+
+@pytest.mark.parametrize("old_nodes", [False, True])
+@pytest.mark.parametrize(("group", "slots"), [("payments", 1), ("large", 40)])
+async def test_a_slot_that_the_group_lacks_is_an_error(
+    cluster, group, slots, old_nodes, monkeypatch, caplog
+):
+    if old_nodes:
+        follow = SlotCount.follow_roles
+        monkeypatch.setattr(
+            SlotCount,
+            "follow_roles",
+            lambda self, roles: follow(self, member_pb2.Roles(slots=roles.slots)),
+        )
+    async with (
+        asyncio.timeout(TIMEOUT_S),
+        coord.Member(group, "slots", endpoints=cluster.endpoints) as member,
+        coord.Client(cluster.endpoints) as client,
+    ):
+        for call in (
+            member.step_down,
+            member.until_primary,
+            partial(member.run_while_primary, idle),
+            partial(client.primary, group),
+            partial(client.check_term, group, 1),
+        ):
+            with pytest.raises(NotFound, match=f"has slots 0 to {slots - 1}, not {slots}"):
+                await call(slots)
+            for malformed in (-1, "0", 2**32):
+                with pytest.raises(InvalidArgument, match="slot must be"):
+                    await call(malformed)
+        assert (await member.until_primary(slots - 1)).slot == slots - 1
+        assert not member.is_primary(slots)
+        assert member.primary(-1) is None
+        if not old_nodes:
+            await eventually(lambda: f"not {slots}, so no member is its primary" in caplog.text)
+
+
+async def test_a_removed_slot_ends_a_wait_but_not_the_service(cluster):
+    member = coord.Member("resized", "a", endpoints=cluster.endpoints, nofailover=True)
+    async with asyncio.timeout(TIMEOUT_S), member:
+        waiting = asyncio.create_task(member.until_primary(39))
+        running = asyncio.create_task(member.run_while_primary(idle, 39))
+        await resize(cluster, "resized", 30)
+        with pytest.raises(NotFound, match="0 to 29, not 39"):
+            await waiting
+        assert not running.done()
+    await running
+
+
+async def test_roles_that_lag_behind_a_new_slot_cause_no_error(cluster):
+    async with asyncio.timeout(TIMEOUT_S):
+        async with coord.Member("large", "a", endpoints=cluster.endpoints, capacity=1) as member:
+            await eventually(member.terms)
+            member._runner.slots.follow_roles(member_pb2.Roles(slot_count=1))
+            await member.step_down(max({38, 39} - member.terms().keys()))
+            assert member._runner.slots.reported == 40

@@ -59,7 +59,7 @@ class SessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving", "lock")
+    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving", "withdrawn", "lock")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -85,6 +85,7 @@ class Open(_message.Message):
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     STOPPED_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
@@ -104,8 +105,9 @@ class Open(_message.Message):
     host_clock: str
     stopped_certificates: _containers.RepeatedScalarFieldContainer[str]
     reports_serving: bool
+    withdrawn: bool
     lock: LockMode
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ..., lock: _Optional[_Union[LockMode, str]] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ..., withdrawn: bool = ..., lock: _Optional[_Union[LockMode, str]] = ...) -> None: ...
 
 class Opened(_message.Message):
     __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving", "lock")
@@ -211,7 +213,7 @@ class Waiting(_message.Message):
     def __init__(self) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout", "prepare_timeout")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout", "prepare_timeout", "slot_count")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
@@ -223,6 +225,7 @@ class Roles(_message.Message):
     DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     SERVE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     PREPARE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    SLOT_COUNT_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
@@ -234,7 +237,8 @@ class Roles(_message.Message):
     drain_timeout: _duration_pb2.Duration
     serve_timeout: _duration_pb2.Duration
     prepare_timeout: _duration_pb2.Duration
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepare_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    slot_count: int
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepare_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., slot_count: _Optional[int] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")

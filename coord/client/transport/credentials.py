@@ -81,6 +81,9 @@ class Credentials:
             if self._loaded_token is None:
                 self._loaded_token = await _in_thread(self._read_token)
 
+    def forget_loop(self) -> None:
+        self._loading = asyncio.Lock()
+
     async def reload(self) -> None:
         """Reads everything again. Keeps the previous version of whatever is unusable."""
         if not self._token_is_fixed:

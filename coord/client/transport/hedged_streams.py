@@ -62,6 +62,14 @@ class HedgedStreams:
         self._search.count_attempt(main.stream, new=False)
         self._on_connected()
 
+    @property
+    def connected(self) -> bool:
+        """Whether a request can have reached a node, or is about to."""
+        main = self._paths.main
+        if main is not None and main.stream.connected:
+            return True
+        return main is not None and any(map(self._pool.is_connected, self._pool.endpoints))
+
     def switch_node(self) -> None:
         """Marks the main stream's node as failed and continues with another."""
         if self._paths.main is not None:

@@ -278,10 +278,20 @@ class ChannelPool:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
+        for task in [task for task in tasks if task.cancelled()]:
+            # Until it is raised, the traceback keeps the task's calls, and those their connections.
+            with suppress(asyncio.CancelledError):
+                task.result()
         channels = [*self._channels.values(), *retired, *self._retired]
         self._channels, self._retired, self._directory_version = {}, set(), 0
         for channel in channels:
             await channel.close()
+
+    async def close_after_loop(self) -> None:
+        """Closes what an earlier event loop has left. Its tasks will never run again."""
+        self._tasks = {}
+        self._credentials.forget_loop()
+        await self.close()
 
     # Background work.
 

@@ -46,6 +46,7 @@ class RoleEncoder:
                 add(slot=number, term=group_slots[number].term)
             message.slots.extend(slots.public_slots)
             message.release_timeout.CopyFrom(duration_to_proto(slots.group.spec.release_timeout_ms))
+            message.slot_count = len(group_slots)
             message.paused = slots.group.pause is not None
             if limit_ms := slots.group.spec.serve_timeout_ms:
                 message.serve_timeout.CopyFrom(duration_to_proto(limit_ms))

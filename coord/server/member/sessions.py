@@ -1,5 +1,6 @@
 """Turns members' requests into commands: open, handover, release, close, reports and heirs."""
 
+import asyncio
 import hashlib
 import hmac
 from collections.abc import Container
@@ -65,6 +66,8 @@ HEIRS_TIMEOUT_MS: Final = 5_000
 RELEASED_STALE_MAX: Final = 1_000
 """A release may be repeated after its group has shrunk. Up to this length, slots that are gone are
 ignored; a longer list must fit the group."""
+QUEUE_POLL_MS: Final = 20
+"""How often a withdrawn session is looked for while it is queued."""
 
 
 class SessionCommands:
@@ -81,9 +84,36 @@ class SessionCommands:
     async def open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         """Returns the session, or only its id if it is queued behind the member's previous one.
 
-        A retry with the same request id gets the session of the first attempt. Raises Rejected,
-        Unavailable, OutcomeUnknown.
+        A retry with the same request id gets the session of the first attempt. A withdrawn request
+        ends that session and raises SessionLost. Raises Rejected, Unavailable, OutcomeUnknown.
         """
+        opened = await self._open(request, timeout_ms)
+        if not request.withdrawn:
+            return opened
+        session = (
+            opened if isinstance(opened, Session) else await self._await_queued(request, opened)
+        )
+        if session is not None:
+            # A service's next start may have taken the session for its own. An expiry has no effect
+            # once that has renewed it. A lock is not started again.
+            cause = Cause.CLOSED if session.lock else Cause.EXPIRED
+            ending = Ending(handle=session.handle, cause=cause, renewed_index=session.opened_index)
+            await self._submit(Transfer(endings=(ending,)))
+        raise SessionLost("the request for a session was withdrawn")
+
+    async def _await_queued(self, request: member_pb2.Open, queued: SessionId) -> Session | None:
+        """The session once it has started. None if it was replaced, or if its predecessor lasts."""
+        group, name = GroupName(request.group), MemberId(request.member)
+        previous = self._coordinator.state.session_of(group, name)
+        for _ in range(0, (previous.ttl_ms if previous else 0) + RELEASE_TIMEOUT_MS, QUEUE_POLL_MS):
+            member = self._coordinator.state.members.get(group, {}).get(name)
+            if member is None or member.queued is None or member.queued.id != queued:
+                break
+            await asyncio.sleep(QUEUE_POLL_MS / 1000)
+        session = self._coordinator.state.session_of(group, name)
+        return session if session is not None and session.id == queued else None
+
+    async def _open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         current_caller().check_group(request.group)
         opening = replace(
             opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES))),

@@ -1,5 +1,6 @@
 """Members' requests become commands: whose session a caller gets, and what it may do with it."""
 
+import asyncio
 import hashlib
 
 import pytest
@@ -21,6 +22,7 @@ from coord.errors import (
 from coord.server.member import sessions
 from coord.wire.api import NUMBER_MAX
 from tests.support.server.sessions import REGISTRATION, UNKNOWN, Node, called_by
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -39,6 +41,36 @@ async def test_an_open_records_its_caller_and_time_and_keeps_to_the_deadline(nod
     with called_by("svc", "other"), pytest.raises(PermissionDenied):
         await node.open("b")
     assert len(node.submitted) == 1
+
+
+@pytest.mark.parametrize("arrived", [False, True])
+async def test_a_withdrawn_open_leaves_no_session_even_if_it_arrives_later(node, arrived):
+    if arrived:
+        await node.open(request_id="r")
+    for withdrawn in (True, False):
+        with pytest.raises(SessionLost):
+            await node.open(request_id="r", withdrawn=withdrawn)
+        assert not node.state.sessions
+
+
+async def test_a_withdrawn_open_does_not_end_a_session_that_was_renewed(node):
+    session = await node.open(request_id="r")
+    node.state.renewed[session.handle] = (session.opened_index + 1, 1)
+    with pytest.raises(SessionLost):
+        await node.open(request_id="r", withdrawn=True)
+    assert node.state.session_of("g", "a") == session
+
+
+async def test_a_withdrawn_open_that_is_queued_ends_when_it_starts(node):
+    old = await node.open()
+    request = {"request_id": "r", "incarnation": "pid 1", "resume_token": old.id}
+    await node.open(**request)
+    withdrawing = asyncio.create_task(node.open(**request, withdrawn=True))
+    await until(lambda: len(node.submitted) == 3)
+    node.end(old)
+    with pytest.raises(SessionLost):
+        await withdrawing
+    assert not node.state.sessions
 
 
 async def test_opens_without_a_request_id_are_different_requests(node):
