@@ -328,7 +328,7 @@ async def test_a_session_that_opens_while_the_member_leaves_is_closed(scripted):
         member.terminate()
         await wait_for_output(member, "leaving")
         stream, again = await nodes.next("open")  # The first node has not answered.
-        assert again.withdrawn and again.nofailover
+        assert (again.withdrawn, again.nofailover) == (True, True)
         stream.send(opened=opened(OLD))
         stream.send(roles=roles(OLD, 10, TERM))
         for _ in range(2):  # It is repeated until it is confirmed.
