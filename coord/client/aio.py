@@ -283,7 +283,12 @@ class Member(MemberAliases):
         return Grant(self.group, slot, runner.ownership.term(slot) or 0)
 
     async def run_while_primary(
-        self, work: Work, slot: int = 0, *, stop_margin_ms: int | None = None
+        self,
+        work: Work,
+        slot: int = 0,
+        *,
+        stop_margin_ms: int | None = None,
+        hang_timeout_ms: int | None = None,
     ) -> None:
         """Runs `await work(grant)` whenever this member owns the slot, until this call is cancelled
         or the member is closed. Both cancel the work and wait for it to end.
@@ -299,8 +304,17 @@ class Member(MemberAliases):
 
         Raises NotFound if the group has no such slot. If the slot is removed later, this waits for
         its return.
+
+        With `hang_timeout_ms`, the work must call `still_working` at least that often. Otherwise
+        the member logs where it hangs, and steps down as if it had raised.
         """
-        await WorkRunner(self._require_runner(), work, slot, stop_margin_ms).run()
+        await WorkRunner(self._require_runner(), work, slot, stop_margin_ms, hang_timeout_ms).run()
+
+    def still_working(self, slot: int = 0) -> None:
+        """Restarts the `hang_timeout_ms` of the slot's work. Does nothing if no such work runs.
+        Thread-safe, and cheap enough for every step of the work."""
+        if self._runner is not None:
+            self._runner.callbacks.still_working(slot, self._clock.engine_s())
 
     async def step_down(self, slot: int = 0) -> None:
         """Gives up a slot in favour of another eligible member. Returns once the work has stopped

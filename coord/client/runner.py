@@ -27,6 +27,7 @@ from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
 from coord.client.handover import Handover
 from coord.client.joining import Joiner, closed_error
+from coord.client.losses import LossReporter
 from coord.client.ownership import Ownership
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
@@ -48,6 +49,7 @@ from coord.client.session import (
     WarnAtRisk,
 )
 from coord.client.slots import SlotCount
+from coord.client.stalls import StallMonitor
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
 from coord.core.state import ROUTED_SLOT
@@ -86,19 +88,38 @@ class SessionRunner:
         self._end_stuck = end_stuck_callbacks and not under_agent
         self._tracker.awaits_start = on_promote is not None
         self.serving = ServingReporter(self._tracker, pool.clock, self._run_actions)
+        group, member = open_request.group, open_request.member
+        self._stalls = StallMonitor(
+            group,
+            member,
+            self._tracker,
+            pool.clock,
+            nodes_failing=lambda: self._streams.nodes_failing,
+            under_agent=under_agent,
+        )
+        self._losses = LossReporter(group, member, pool, lambda: self._streams.endpoint)
+        self._promoted_session = b""
+        """The session of the latest promotion, which may have ended."""
         self.callbacks = Callbacks(
             on_promote,
             on_demote,
             on_at_risk,
             overdue=OverdueCheck(
-                self.ownership, self._now, lambda: self.release_timeout_ms, enabled=self._end_stuck
+                self.ownership,
+                self._now,
+                lambda: self.release_timeout_ms,
+                enabled=self._end_stuck,
+                describe_stall=self._stalls.describe_ongoing,
+                report_exit=lambda grant, reason: self._losses.report_before_exit(
+                    self._promoted_session, grant.slot, grant.term, reason
+                ),
             ),
             track=not under_agent,
             on_ready=self._ready,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
         )
-        self._streams = HedgedStreams(
+        self._streams: HedgedStreams = HedgedStreams(
             pool,
             on_message=self._on_response,
             on_connected=self._resend,
@@ -162,6 +183,10 @@ class SessionRunner:
     def release_timeout_ms(self) -> int:
         return self._tracker.release_timeout_ms
 
+    @property
+    def paused(self) -> bool:
+        return bool(self._tracker.paused)
+
     def set_report(self, report: member_pb2.Beat) -> None:
         """Sets the health, detail and progress that each heartbeat carries."""
         self._report = report
@@ -205,6 +230,7 @@ class SessionRunner:
         await self._joiner.withdraw()
         if await self._releases.wait_close_confirmed() and self._joiner.has_joined:
             self._registration.closed()
+        await self._losses.flush()
 
     async def _wait_until_stopped(self) -> bool:
         """Heartbeats continue meanwhile, up to the release timeout. Then this returns False, unless
@@ -233,6 +259,7 @@ class SessionRunner:
             task.cancel()
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
+        self._losses.close()
         self.serving.close()
         self.handover.stop_preparing()
         self.callbacks.close()
@@ -265,6 +292,16 @@ class SessionRunner:
         self._back_off(slot, reason, unhealthy=unhealthy)
         self._run_actions(self._tracker.step_down(self._now(), slot))
         self.expedite_heartbeat()
+
+    def report_loss(self, slot: int, term: int, reason: str) -> None:
+        """Has the history say why this term ends."""
+        self._losses.report(self._promoted_session, slot, term, reason)
+
+    def _explain_lost_lease(self, slot: int, term: int) -> None:
+        """All slots are lost together, so only the first demotion leads to a report."""
+        ended_ms, self._tracker.ran_out_at = self._tracker.ran_out_at, None
+        if ended_ms is not None and (stall := self._stalls.lease_ran_out(ended_ms)):
+            self.report_loss(slot, term, stall)
 
     def _back_off(self, slot: int, reason: str, *, unhealthy: bool = True) -> None:
         wait_ms = self._backoff.failed(self._now(), slot, reason, unhealthy=unhealthy)
@@ -336,6 +373,7 @@ class SessionRunner:
             case Promote(slot, term):
                 # The process may have been paused since the tracker decided this.
                 if self.ownership.may_start(slot, term):
+                    self._promoted_session = self._tracker.session or b""
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     self.callbacks.promote(self._grant(slot, term))
@@ -345,6 +383,7 @@ class SessionRunner:
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
                 self.serving.demoted(slot)
                 self.callbacks.demote(self._grant(slot, term, why))
+                self._explain_lost_lease(slot, term)
             case Refuse(slot, why):
                 self._back_off(slot, why)
                 self.expedite_heartbeat()
@@ -378,6 +417,7 @@ class SessionRunner:
         message = member_pb2.Beat()
         message.CopyFrom(self._report)
         self._backoff.adjust_health(self._now(), message, owned=self._owned())
+        self._stalls.adjust_health(self._now(), message, owned=self._owned())
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
@@ -432,6 +472,7 @@ class SessionRunner:
                         self._run_actions(actions)
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
                 self.changes.notify()
+                self._stalls.renewed()
             case "roles":
                 roles = response.roles
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:

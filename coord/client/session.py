@@ -65,8 +65,6 @@ the lease between batches of callbacks and keeps a heartbeat at 15 KB; nodes acc
 REPEATED_MAX = 1_000
 """Maximum releases resent with a heartbeat while no node replies. Resending all slots of the
 largest group would starve the other members in the same event loop."""
-FROZEN_MS = 500
-"""A timer that fires this late means that the process or its host was paused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,6 +258,8 @@ class LeaseTracker:
         """The member reports itself failed, which has the same effect."""
         self.is_lock = False
         """The nodes treat the session as one use of a lock, which serves from its grant."""
+        self.ran_out_at: MemberMs | None = None
+        """The end of a lease with which terms were lost. For diagnosis; its reader resets it."""
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
         self._sequence = 0
@@ -272,7 +272,6 @@ class LeaseTracker:
         self._opened_at = MemberMs(0)
         self._promise_ends_at: MemberMs | None = None
         self._warned = False
-        self._expected_at: MemberMs | None = None
         self._index = -1
         # Keyed by slot. A group has few enough slots to remember all that this member ever owned.
         self._offered: dict[int, int] = {}
@@ -583,11 +582,8 @@ class LeaseTracker:
     def _expire(self, now: MemberMs) -> list[Action]:
         """Applies lease expiry (rule 3). Runs before each event is handled."""
         actions: list[Action] = []
-        if self._expected_at is not None and now - self._expected_at > FROZEN_MS:
-            late = now - self._expected_at
-            actions.append(LogWarning(f"this process was paused or busy for {late} ms"))
-        self._expected_at = None
         if self.authority.terms and now >= self.authority.until_ms:
+            self.ran_out_at = self.authority.until_ms
             why = "the lease ran out: no heartbeat was acknowledged in time"
             if detail := self.failsafe.why_not_extended(self._lease_facts()):
                 why = f"{why}, and {detail}"
@@ -616,7 +612,6 @@ class LeaseTracker:
         if self.authority.terms and not self._warned and left <= self.lease_ms // 3:
             self._warned = True
             actions.append(WarnAtRisk(left))
-        self._expected_at = self.wake_at()
         return actions
 
     def _run_failsafe(self, now: MemberMs) -> list[Action]:

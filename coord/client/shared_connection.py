@@ -195,6 +195,7 @@ class _MemberPool(StreamFactory):
     ) -> None:
         super().__init__(endpoints, **options)
         self._connection, self._member, self._shared = connection, member, shared
+        self.makes_calls = shared.makes_calls
         self.unanswered = Unanswered()  # One stream serves all members, so none has to wait.
 
     async def load_credentials(self, timeout_ms: int) -> None:
@@ -205,6 +206,9 @@ class _MemberPool(StreamFactory):
 
     async def call(self, *args: Any, **options: Any) -> Any:
         return await self._shared.call(*args, **options)
+
+    def call_blocking(self, *args: Any, **options: Any) -> None:
+        self._shared.call_blocking(*args, **options)
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)

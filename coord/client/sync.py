@@ -176,6 +176,7 @@ class Member(SyncMemberAliases):
         slot: int = 0,
         *,
         stop_margin_ms: int | None = None,
+        hang_timeout_ms: int | None = None,
     ) -> None:
         """Calls `work(grant, stop)` in this thread whenever this member owns the slot, and returns
         when the member is closed.
@@ -185,6 +186,9 @@ class Member(SyncMemberAliases):
         waits for that, and for the jobs, threads and processes that the work has started. If it
         raises, the member logs that and steps down. In the main thread, SystemExit and
         KeyboardInterrupt reach the caller instead.
+
+        With `hang_timeout_ms`, the work must call `still_working` at least that often. Otherwise
+        the member logs where it hangs, sets `stop` and steps down.
         """
         check_blocking("work", work, "grant", "stop")
         queue: CallQueue = SimpleQueue()
@@ -205,7 +209,9 @@ class Member(SyncMemberAliases):
 
         hand_to_caller.__module__ = package_of(work)  # It decides what counts as own code.
         running = self._started().submit(
-            self._member.run_while_primary(hand_to_caller, slot, stop_margin_ms=stop_margin_ms)
+            self._member.run_while_primary(
+                hand_to_caller, slot, stop_margin_ms=stop_margin_ms, hang_timeout_ms=hang_timeout_ms
+            )
         )
         try:
             self._work_threads.add(threading.get_ident())
@@ -221,6 +227,10 @@ class Member(SyncMemberAliases):
                 running.cancel()
         if self._closing:
             self.close()  # The caller may exit next, so the slot has to be released by then.
+
+    def still_working(self, slot: int = 0) -> None:
+        """See `coord.Member.still_working`. Never blocks."""
+        self._member.still_working(slot)
 
     def is_primary(self, slot: int = 0) -> bool:
         """Whether this process owns the slot right now. Each call compares the clock with the

@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 from coord.client.callbacks.calls import Call, check_callback, current_call
 from coord.client.callbacks.spawned import POLL_MS, Spawned
+from coord.client.hangs import hang_timeout
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
 from coord.client.runtime.timers import DeadlineTimer
@@ -26,10 +27,22 @@ LATE_MS = 20
 class WorkRunner:
     """Starts the work and cancels it near the lease's end. `Callbacks` cancels it on demotion."""
 
-    def __init__(self, runner: SessionRunner, work: Work, slot: int, margin_ms: int | None) -> None:
+    def __init__(
+        self,
+        runner: SessionRunner,
+        work: Work,
+        slot: int,
+        margin_ms: int | None,
+        hang_timeout_ms: int | None = None,
+    ) -> None:
         check_callback("work", work, "grant")
         self._slot_check = SlotCheck(runner.slots, slot)
+        if hang_timeout_ms is not None and not hang_timeout_ms > 0:
+            raise InvalidArgument(
+                f"hang_timeout_ms must be above 0, not {hang_timeout_ms}: pass None for no timeout"
+            )
         self._runner = runner
+        self._hang_timeout_ms = hang_timeout_ms
         self._work = work
         self._slot = slot
         self._margin_ms = margin_ms
@@ -72,7 +85,8 @@ class WorkRunner:
                     log.warning("%s. Half of the lease is used instead", problem)
                 spawned = Spawned(self._work, is_work=True, outer=outer)
                 call = runner.callbacks.start_work(grant, self._call_work, spawned)
-                await self._supervise(call, grant, spawned)
+                with hang_timeout(runner, call, grant, self._hang_timeout_ms):
+                    await self._supervise(call, grant, spawned)
             if self._not_async:
                 raise InvalidArgument(
                     "work returned nothing to await: define it with `async def`, or use "

@@ -90,6 +90,8 @@ class InMemoryCoordinator:
 class InMemoryPool(StreamFactory):
     """Connects to an `InMemoryCoordinator`, and never to the network."""
 
+    makes_calls = False
+
     def __init__(self, coordinator: InMemoryCoordinator, clock: Clock, rng: RandomSource) -> None:
         super().__init__([ENDPOINT], tls=None, token=None, clock=clock, rng=rng, discover=False)
         self._coordinator = coordinator

@@ -122,10 +122,9 @@ def test_is_primary_notices_expiry_without_a_tick() -> None:
     assert not tracker.is_primary(0, 60_000)
 
 
-def test_a_pause_is_logged_and_a_heartbeat_is_sent_at_once() -> None:
+def test_after_a_pause_a_heartbeat_is_sent_at_once() -> None:
     tracker = primary(0)
     actions = tracker.tick(2500)
-    assert "was paused" in only(LogWarning, actions)[0].text
     assert only(SendHeartbeat, actions)
 
 

@@ -5,12 +5,10 @@ import pytest
 from coord.client import session
 from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.session import (
-    FROZEN_MS,
     STOP_TIMEOUT_MS,
     URGENT_MS,
     Demote,
     LeaseTracker,
-    LogWarning,
     Promote,
     Reopen,
     SendClose,
@@ -41,8 +39,8 @@ EVENTS = {
 @pytest.mark.parametrize("event", EVENTS)
 def test_every_event_ends_an_expired_term_first_and_then_does_what_is_due(event):
     tracker = primary()
-    pause, demote, heartbeat = EVENTS[event](tracker, 2970)
-    assert pause == LogWarning("this process was paused or busy for 1970 ms")
+    demote, heartbeat = EVENTS[event](tracker, 2970)
+    assert tracker.ran_out_at == 2970
     assert demote == Demote(0, 7, "the lease ran out: no heartbeat was acknowledged in time")
     assert heartbeat == SendHeartbeat(S1, 3, (), False)
     assert tracker.stopped(2971, 0, 7) == [SendReleased(S1, 0, 7, False)]
@@ -61,16 +59,12 @@ def test_every_event_ends_an_expired_term_first_and_then_does_what_is_due(event)
         (lambda t, now: t.leave(now), "leaving"),
     ],
 )
-def test_a_demotion_states_its_cause_and_hides_no_other_action(event, why):
+def test_a_demotion_states_its_cause(event, why):
     tracker = primary()
-    pause, demote, *_ = event(tracker, 1001 + FROZEN_MS)
-    assert (type(pause), tracker.is_primary(0, 1501), list(tracker.stopping)) == (
-        LogWarning,
-        False,
-        [0],
-    )
+    demote, *_ = event(tracker, 1501)
+    assert (tracker.is_primary(0, 1501), list(tracker.stopping)) == (False, [0])
     assert (demote.term, why in demote.why) == (7, True)
-    assert not only(LogWarning, primary().tick(1000 + FROZEN_MS))
+    assert tracker.ran_out_at is None
 
 
 def test_an_unanswered_primary_warns_and_stops_on_time():

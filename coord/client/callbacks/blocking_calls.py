@@ -17,7 +17,7 @@ from queue import SimpleQueue
 from typing import NoReturn, TypeAlias, TypeVar, TypeVarTuple
 from weakref import WeakSet
 
-from coord.client.callbacks.calls import check_callback, current_call
+from coord.client.callbacks.calls import check_callback, current_call, running_for
 from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger, sdk_queue
@@ -82,18 +82,17 @@ class BlockingCall:
     def execute(self, on_exit: Callable[[BaseException], object]) -> None:
         """`on_exit` is called first if the function raises SystemExit or KeyboardInterrupt."""
         failure = None
-        token = current_call.set(self._call)  # So that the member does not wait for its caller.
-        try:
-            if self._outcome.set_running_or_notify_cancel():
-                _complete(self._function(*self._args))
-        except BaseException as error:
-            if isinstance(error, SystemExit | KeyboardInterrupt):
-                on_exit(error)
-            failure = error
-        finally:
-            if self._outcome.running():
-                self._outcome.set_result(failure)
-            current_call.reset(token)
+        with running_for(self._call):  # So that the member does not wait for its caller.
+            try:
+                if self._outcome.set_running_or_notify_cancel():
+                    _complete(self._function(*self._args))
+            except BaseException as error:
+                if isinstance(error, SystemExit | KeyboardInterrupt):
+                    on_exit(error)
+                failure = error
+            finally:
+                if self._outcome.running():
+                    self._outcome.set_result(failure)
 
     def withdraw(self) -> None:
         """Prevents the call, unless it has started."""

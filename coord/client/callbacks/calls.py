@@ -3,7 +3,8 @@
 import asyncio
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 
 from coord.client.callbacks.spawned import Spawned
@@ -50,6 +51,10 @@ class Call:
         self.cancel_requested = False
         self.spawned: Spawned | None = None
         """What the code has started, if that is recorded."""
+        self.threads: set[int] = set()
+        """The other threads that run code for it now."""
+        self.working_s = 0.0
+        """When it last called `Member.still_working`, by `Clock.engine_s`."""
         self._on_done = on_done
         self._calling = False
         self._task: asyncio.Task[BaseException | None] | None = None
@@ -59,6 +64,10 @@ class Call:
         """Whether the event loop is inside this call at this instant. For other threads."""
         coroutine = self._task and self._task.get_coro()
         return self._calling or getattr(coroutine, "cr_running", False)
+
+    @property
+    def task(self) -> "asyncio.Task[BaseException | None] | None":
+        return self._task
 
     def start(self, function: Callable[..., object], *args: object) -> None:
         token = current_call.set(self)
@@ -112,6 +121,20 @@ class Call:
     def _finish(self) -> None:
         self.done = True
         self._on_done(self)
+
+
+@contextmanager
+def running_for(call: Call | None) -> Iterator[None]:
+    """Makes the code in this thread part of the call. A thread does not inherit the context of the
+    code that gives it work."""
+    token, ident = current_call.set(call), threading.get_ident()
+    threads = set() if call is None else call.threads
+    threads.add(ident)
+    try:
+        yield
+    finally:
+        threads.discard(ident)
+        current_call.reset(token)
 
 
 async def _await_result(pending: Awaitable[object]) -> BaseException | None:

@@ -14,17 +14,17 @@ turns out to have survived, rule 2 applies from then on.
 """
 
 import asyncio
-import sys
 import threading
-import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import takewhile
 
 from coord.client.callbacks.activity import Activity
 from coord.client.callbacks.processes import Process
-from coord.client.callbacks.watchdog import CHECK_MS, end_process, watchdog
+from coord.client.callbacks.stacks import thread_stack
+from coord.client.callbacks.watchdog import CHECK_MS, EXIT_STATUS, end_process, hurry, watchdog
 from coord.client.ownership import Ownership
+from coord.client.records import Grant
 from coord.interfaces import MemberMs
 from coord.logqueue import sdk_logger
 
@@ -50,8 +50,13 @@ class OverdueCheck:
         release_timeout_ms: Callable[[], int],
         *,
         enabled: bool,
+        describe_stall: Callable[[], tuple[str, str]],
+        report_exit: Callable[[Grant, str], threading.Event],
     ) -> None:
-        """`now` reads the member's clock."""
+        """`now` reads the member's clock. For the last two, see `StallMonitor.describe_ongoing` and
+        `LossReporter.report_before_exit`."""
+        self._describe_stall = describe_stall
+        self._report_exit = report_exit
         self._ownership = ownership
         self._now = now
         self._release_timeout_ms = release_timeout_ms
@@ -127,7 +132,8 @@ class OverdueCheck:
         self._cancel_again(overdue)
         self._overdue_ms += elapsed_ms
         if self._overdue_ms >= CANCEL_TIMEOUT_MS and (names := self._describe(overdue)):
-            self._end(f"{names} did not stop within the release timeout of {timeout_ms} ms")
+            what = f"did not stop within the release timeout of {timeout_ms} ms"
+            self._end(f"{names} {what}", overdue[0], f"its work {what}")
 
     def _check_lease(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
         draining = bool(stopping) and not self._lease_lost
@@ -142,14 +148,18 @@ class OverdueCheck:
         if left_ms > lease_ms // 8 or self._exposed_ms < REACTION_MS:
             return
         if draining and (names := self._describe(stopping)):
-            self._end(f"{names} did not stop, and the lease is ending")
-        if blocked and (names := self._describe(self._working.copy(), active_only=True)):
-            frame = sys._current_frames().get(self._thread)
-            stack = "".join(traceback.format_stack(frame, limit=8)) if frame else ""
-            log.error("the event loop's thread is at:\n%s", stack.rstrip())
+            what = "did not stop, and the lease is ending"
+            self._end(f"{names} {what}", next(iter(stopping)), f"its work {what}")
+        working = self._working.copy()
+        if blocked and (names := self._describe(working, active_only=True)):
+            hurry()
+            log.error("the event loop's thread is at:\n%s", thread_stack(self._thread))
+            stall, remedy = self._describe_stall()
             self._end(
-                f"the event loop is blocked or closed, so the lease is ending while {names} runs "
-                f"(move blocking code to coord.run_blocking, or use coord.sync)"
+                f"the event loop is blocked or closed, so the lease is ending while {names} runs: "
+                f"{stall}. {remedy}",
+                next(iter(working)),
+                stall,
             )
 
     def _probe_loop(self) -> bool:
@@ -191,5 +201,11 @@ class OverdueCheck:
                 return f"{', '.join(names[:NAMES_MAX])} and more"
         return " and ".join(names)
 
-    def _end(self, reason: str) -> None:
-        end_process(reason, self._ownership.left_ms() // 3 or LOG_MS)
+    def _end(self, reason: str, activity: Activity, summary: str) -> None:
+        """`summary` is for the history."""
+        summary = f"{summary}, so it exits with status {EXIT_STATUS}"
+        end_process(
+            reason,
+            self._ownership.left_ms() // 3 or LOG_MS,
+            lambda: self._report_exit(activity.grant, summary),
+        )

@@ -90,6 +90,14 @@ class Callbacks:
         activity = self._activities.get(slot)
         return activity.grant if activity and activity.ready and not activity.demoted else None
 
+    def still_working(self, slot: int, now_s: float) -> None:
+        """Counts for the slot's call that this code belongs to, or else for all of its calls. Any
+        thread may call it."""
+        if (activity := self._activities.get(slot)) is not None:
+            own, calls = current_call.get(), activity.running.copy()
+            for call in [own] if own is not None and own in calls else calls:
+                call.working_s = now_s
+
     def promote(self, grant: Grant) -> None:
         activity = self._activities[grant.slot] = Activity(grant)
         if self._on_promote is None:

@@ -26,7 +26,7 @@ from types import FrameType
 from typing import Any
 
 from coord.client.callbacks import processes
-from coord.client.callbacks.calls import Call, current_call
+from coord.client.callbacks.calls import Call, current_call, running_for
 from coord.client.callbacks.spawned import PoolJob, Spawned, top_level_package
 
 INTERMEDIARIES = {
@@ -152,12 +152,8 @@ def _create_task(create_task: Any, *args: Any, **keywords: Any) -> object:
 
 
 def _run_as(call: Call, function: Any, /, *args: Any, **keywords: Any) -> object:
-    """A thread does not inherit the context of the code that gives it work."""
-    token = current_call.set(call)
-    try:
+    with running_for(call):
         return function(*args, **keywords)
-    finally:
-        current_call.reset(token)
 
 
 def _is_own_code(spawned: Spawned) -> bool:

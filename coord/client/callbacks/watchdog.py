@@ -6,7 +6,9 @@ The code may block the event loop, so a thread does the checks. `overdue.py` has
 import _thread
 import atexit
 import os
+import sys
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
@@ -34,17 +36,29 @@ class Watched(Protocol):
         """The running processes that the work has started."""
 
 
-def end_process(reason: str, log_ms: int) -> NoReturn:
-    """Waits at most `log_ms` for the log."""
+def hurry() -> None:
+    """Call it once the process is to end. Beside busy threads, each of the remaining steps would
+    otherwise wait 5 ms per thread for the GIL."""
+    sys.setswitchinterval(0.0001)
+
+
+def end_process(reason: str, log_ms: int, report: Callable[[], threading.Event]) -> NoReturn:
+    """Waits at most `log_ms` in all for the log, and for the report that `report` begins."""
     try:
+        hurry()
+        deadline_s = monotonic_s() + log_ms / 1000
         log.critical(
             "%s; ending the process with status %d, because it may still be working as primary "
             "(to wait instead, pass end_stuck_callbacks=False)",
             reason,
             EXIT_STATUS,
         )
-        for queue in (sdk_queue, stderr.queue):
-            queue.flush(log_ms / 2000)
+        try:
+            reported = report()
+        finally:
+            for queue in (sdk_queue, stderr.queue):
+                queue.flush(log_ms / 2000)
+        reported.wait(max(0, deadline_s - monotonic_s()))
     finally:
         exit_with_children(EXIT_STATUS)
 

@@ -18,6 +18,8 @@ from coord.errors import Unavailable
 
 Result = TypeVar("Result")
 
+THREAD_NAME = "coord"
+
 _loops: dict[int, Future[asyncio.AbstractEventLoop]] = {}
 """By process id. A forked child must not close its parent's loop, because they share its epoll
 instance, so the entry stays."""
@@ -33,7 +35,9 @@ def shared_loop() -> asyncio.AbstractEventLoop:
         created: Future[asyncio.AbstractEventLoop] = Future()
         if _loops.setdefault(pid, created) is created:
             try:
-                threading.Thread(target=_run, args=(created,), name="coord", daemon=True).start()
+                threading.Thread(
+                    target=_run, args=(created,), name=THREAD_NAME, daemon=True
+                ).start()
             except RuntimeError as error:  # No thread could be started. The next call tries again.
                 _loops.pop(pid).set_exception(error)
         return _loops.get(pid, created).result()

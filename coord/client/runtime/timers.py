@@ -2,13 +2,16 @@
 
 The event loop's own timers would be late for a lease: they stop while the machine is suspended or
 paused, and a time daemon may slow them down. So while a timer is pending, one poll for each clock
-compares it with the loop's, and sets the timers again if it has gained.
+compares it with the loop's, and sets the timers again if it has gained. The poll also measures
+how late the loop is.
 """
 
 import asyncio
 from collections.abc import Callable
+from math import inf
 from weakref import WeakValueDictionary
 
+from coord.client.runtime.lateness import LatenessMeter
 from coord.interfaces import Clock, MemberMs
 from coord.logqueue import sdk_logger
 
@@ -46,6 +49,14 @@ class DeadlineTimer:
         self._callback()
 
 
+def lateness_meter(clock: Clock) -> LatenessMeter:
+    """That of the running loop. It measures while a `DeadlineTimer` is pending."""
+    key = (id(asyncio.get_running_loop()), id(clock))
+    if (meter := _meters.get(key)) is None:
+        meter = _meters[key] = LatenessMeter(clock)
+    return meter
+
+
 class _Poll:
     """Ends when it finds no timer."""
 
@@ -53,6 +64,7 @@ class _Poll:
         self.loop = asyncio.get_running_loop()
         self.timers: dict[DeadlineTimer, None] = {}
         self._clock = clock
+        self._meter = lateness_meter(clock)
         self._lead_ms = self._read()[2]
         """The smallest lead since the timers were last set."""
         self._wait()
@@ -72,10 +84,14 @@ class _Poll:
 
     def _wait(self) -> None:
         # All polls of a loop wake it at the same times.
-        self.loop.call_later((POLL_MS - self.loop.time() * 1000 % POLL_MS + 1) / 1000, self._check)
+        wait_s = (POLL_MS - self.loop.time() * 1000 % POLL_MS + 1) / 1000
+        self._meter.expect(wait_s)
+        self.loop.call_later(wait_s, self._check)
 
     def _check(self) -> None:
+        self._meter.record()
         if not self.timers:
+            self._meter.expect(inf)
             del _polls[id(self.loop), id(self._clock)]
             return
         now, least_ms, most_ms = self._read()
@@ -96,3 +112,5 @@ class _Poll:
 
 _polls: WeakValueDictionary[tuple[int, int], _Poll] = WeakValueDictionary()
 """By the ids of loop and clock, which a poll keeps alive."""
+_meters: WeakValueDictionary[tuple[int, int], LatenessMeter] = WeakValueDictionary()
+"""Likewise. A meter outlasts the polls for as long as a member has it."""

@@ -48,6 +48,15 @@ class HedgedStreams:
         self._retry: asyncio.TimerHandle | None = None
         self._partition_until_ms = MemberMs(0)
         self._closed = False
+        self.nodes_failing = False
+        """Since the last acknowledgement, a node has said that it waits for the others, or the main
+        stream has failed."""
+
+    @property
+    def endpoint(self) -> str | None:
+        """That of the main stream. Any thread may read it."""
+        main = self._paths.main
+        return None if main is None else main.stream.endpoint
 
     def connect(self) -> None:
         """Opens the main stream, now or as soon as a node's backoff has ended."""
@@ -174,6 +183,7 @@ class HedgedStreams:
         if path.held is not None:
             self._send_heartbeat(path, path.held, now)
         if kind == "waiting":
+            self.nodes_failing = True
             return
         if kind == "redirect":
             self._handle_redirect(path, response.redirect.endpoints)
@@ -203,7 +213,7 @@ class HedgedStreams:
 
     def _handle_answer(self, path: StreamPath, now: MemberMs) -> None:
         """A heartbeat has reached the leader on this path."""
-        path.waiting = False
+        path.waiting = self.nodes_failing = False
         self._pool.unanswered.discard(path.stream)
         paths = self._paths
         main = paths.main
@@ -239,7 +249,7 @@ class HedgedStreams:
         if path is None:
             return
         if path is self._paths.main:
-            self._paths.main = None
+            self._paths.main, self.nodes_failing = None, True
             if not stream.connected and any(map(self._pool.is_connected, self._pool.endpoints)):
                 stream.discard_connection()  # Otherwise gRPC would go on connecting.
             if error is not None:

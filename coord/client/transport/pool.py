@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.transport.binding import Answer
-from coord.client.transport.causes import connection_cause
+from coord.client.transport.causes import connection_cause, proxy_option
 from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     MEMBER_OPTIONS,
@@ -154,6 +154,24 @@ class ChannelPool:
             self.note_response(endpoint, response.header)
             return response
         raise error  # Out here it has no context, which would keep the call and its connection.
+
+    def call_blocking(
+        self,
+        endpoint: str,
+        stub: Callable[[grpc.Channel], object],
+        method: str,
+        request: Message,
+        timeout_s: float,
+    ) -> None:
+        """For another thread while the event loop is blocked. Raises grpc.RpcError."""
+        credentials, options = self._credentials.channel_credentials, [proxy_option()]
+        with (
+            grpc.insecure_channel(endpoint, options)
+            if credentials is None
+            else grpc.secure_channel(endpoint, credentials, options)
+        ) as channel:
+            send = getattr(stub(channel), method)
+            send(request, timeout=timeout_s, metadata=self.metadata(endpoint))
 
     def verdict(self) -> Conflict | None:
         """An error if retrying is pointless, because of the clusters that the endpoints lead to."""

@@ -61,6 +61,8 @@ class StreamFactory(ChannelPool):
     their leases."""
     unanswered = hedging.Unanswered()
     """Shared by the whole process."""
+    makes_calls = True
+    """False if the streams are simulated, so that there is no node for a unary call."""
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return GrpcStream(self, endpoint, on_message, on_end)

@@ -33,11 +33,10 @@ async def report_loss(coordinator: Coordinator, loss: member_pb2.Loss, timeout_m
 def _is_from_member(state: State, command: ReportLoss, session: bytes) -> bool:
     """Only the member knows the id of its last session, which is also its resume token."""
     member = state.members.get(command.group, {}).get(command.member)
-    if member is None:
-        moves = (move for one in state.history.get(command.group, ()) for move in one.moves)
-        known = [move.lock_session for move in moves if move.old == command.member]
-    else:
-        known = [member.last_session]
+    moves = (move for one in state.history.get(command.group, ()) for move in one.moves)
+    known = [move.lock_session for move in moves if move.old == command.member]
+    if member is not None:
+        known.append(member.last_session)
     if (live := state.session_of(command.group, command.member)) is not None:
         check_owner(live)
         known.append(live.id)

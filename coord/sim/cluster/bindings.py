@@ -18,7 +18,7 @@ from coord.agent import handoff, membership, polling, program, tasks
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, joining, releases, runner
+from coord.client import aio, joining, releases, runner, stalls
 from coord.client.callbacks import calls, sequencer
 from coord.client.failsafe import runner as failsafe_runner
 from coord.client.registration import Registration
@@ -158,6 +158,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
             guardian_client,
             monitor,
             timers,
+            stalls,
         ):
             patches.replace(module, "log", SimLog(module.log))
         patches.replace(

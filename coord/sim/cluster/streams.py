@@ -44,6 +44,8 @@ class StreamOwner(LinksOwner, Protocol):
 
 
 class SimNodes(StreamFactory):
+    makes_calls = False
+
     def __init__(
         self, member: StreamOwner, nodes: Sequence[SimNode], directory: NodeDirectory
     ) -> None:
