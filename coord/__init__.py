@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from coord.client.aio import Client, Member
     from coord.client.callbacks.blocking_calls import run_blocking
     from coord.client.environment import from_environment
+    from coord.client.locks.aio import lock
+    from coord.client.locks.blocks import LockGrant
     from coord.client.records import Change, ConnectionStatus, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
     from coord.client.transport.channel import Tls
@@ -41,6 +43,7 @@ __all__ = [
     "Company",
     "ConnectionStatus",
     "Grant",
+    "LockGrant",
     "Member",
     "MemberStatus",
     "Primary",
@@ -52,6 +55,7 @@ __all__ = [
     "Tls",
     "fencing",
     "from_environment",
+    "lock",
     "run_blocking",
     "slot_for",
     "sync",
@@ -63,6 +67,7 @@ _DEFINED_IN = {
     "Client": "coord.client.aio",
     "ConnectionStatus": "coord.client.records",
     "Grant": "coord.client.records",
+    "LockGrant": "coord.client.locks.blocks",
     "Member": "coord.client.aio",
     "MemberStatus": "coord.client.records",
     "Primary": "coord.client.records",
@@ -72,6 +77,7 @@ _DEFINED_IN = {
     "SyncMode": "coord.core.replication",
     "Tls": "coord.client.transport.channel",
     "from_environment": "coord.client.environment",
+    "lock": "coord.client.locks.aio",
     "run_blocking": "coord.client.callbacks.blocking_calls",
     "slot_for": "coord.core.keys",
 }

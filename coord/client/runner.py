@@ -540,6 +540,7 @@ class SessionRunner:
                 lease_ms=_ms(opened.lease),
                 heartbeat_ms=_ms(opened.heartbeat),
                 drift_ppm=opened.max_clock_drift_ppm,
+                is_lock=opened.lock,
                 requested_ms=self._joiner.requested_ms,
             )
         )

@@ -8,13 +8,17 @@ import pytest
 
 import coord
 from coord.client import aio, discovery, environment, sync
+from coord.client.locks import aio as async_lock
+from coord.client.locks import sync as blocking_lock
 from tests.support.client.fake_cluster import FakeCluster
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    "module", [aio, discovery, environment, sync], ids=lambda module: module.__name__
+    "module",
+    [aio, discovery, environment, sync, async_lock, blocking_lock],
+    ids=lambda module: module.__name__,
 )
 def test_docstring_examples(
     module: ModuleType, threaded_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch

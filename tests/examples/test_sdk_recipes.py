@@ -248,7 +248,8 @@ def test_apscheduler_hands_over_after_its_job_and_catches_up(programs, client):
     assert "Traceback" not in first.output() + second.terminate()
 
 
-def test_celery_with_a_prefork_pool(programs):
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_celery(programs, pool):
     """tasks.py"""
     (programs.folder / "broker").mkdir()
     (programs.folder / "celeryconfig.py").write_text(
@@ -259,7 +260,7 @@ def test_celery_with_a_prefork_pool(programs):
     programs.start("-c", send, **settings).finish()
     worker = programs.start(
         *("-m", "celery", "-A", "tasks", "worker", "--concurrency=2", "--max-tasks-per-child=1"),
-        "--loglevel=INFO",
+        *("--loglevel=INFO", f"--pool={pool}"),
         **settings,
     )
     worker.expect("succeeded", 4)

@@ -1,0 +1,9 @@
+"""Locks for short jobs: `coord.lock` and `coord.sync.lock`.
+
+Each use of a lock is a `Member` of its own, which has all the rules of leases. It runs in the SDK's
+background event loop, also for asyncio programs, so that all threads and event loops of a process
+share their connections, and a busy event loop delays no heartbeat.
+
+`aio.py`, `sync.py` and `blocks.py` have the `with` statements, `use.py` acquires, holds and
+releases, and `connections.py` keeps connections open between uses.
+"""

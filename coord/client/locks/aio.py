@@ -1,0 +1,114 @@
+"""`coord.lock`: the lock for asyncio, which cancels its block when the lease is ending."""
+
+import asyncio
+from contextlib import AbstractAsyncContextManager, suppress
+from types import TracebackType
+from typing import Unpack
+
+from coord.client.locks.blocks import Lock, LockGrant, LockOptions, lock_request, report_loss
+from coord.client.locks.use import LockRequest, LockUse
+from coord.errors import LockLost
+
+
+def lock(
+    group: str, *, timeout_ms: int | None = None, **options: Unpack[LockOptions]
+) -> AbstractAsyncContextManager[LockGrant[asyncio.Event], None]:
+    """Holds one of the group's slots for the duration of an `async with` block.
+
+    >>> async def report():
+    ...     async with coord.lock("payments", timeout_ms=30_000) as grant:
+    ...         return grant.term > 0, grant.is_held()
+    >>> asyncio.run(report())
+    (True, True)
+
+    Each use is a member of its own, so tasks, threads and processes all compete. `timeout_ms` is
+    how long to wait while others hold the lock: by default without a limit, and with 0 not at all.
+    Then it raises LockTimeout, which is also a TimeoutError. It raises Unavailable if no node
+    answers, and NotFound if there is no such group.
+
+    If the lease is about to end or is lost, the block is cancelled and `async with` raises
+    LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
+    `release_timeout`. A block that does not end then ends the process, as a member's work does.
+
+    The options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
+    `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. If `timeout_ms` is above 0, it is
+    also the default of `open_timeout_ms`, but at least 5 s.
+    """
+    return _AsyncLock(lock_request(group, timeout_ms, options))
+
+
+class _Interrupter:
+    """Stops the block of an `async with`, in its own event loop."""
+
+    def __init__(self) -> None:
+        self.stop = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._task: asyncio.Task[object] | None = None
+        self._cancellations = 0
+        """Those that were pending when the block began."""
+        self._urgent = self._cancelled = False
+
+    def request(self, urgent: bool) -> None:
+        """For any thread."""
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(self._interrupt, urgent)
+
+    def begin(self) -> None:
+        self._task = asyncio.current_task()
+        self._cancellations = self._task.cancelling() if self._task else 0
+        if self._urgent:
+            self._interrupt(urgent=True)
+
+    def end(self) -> bool:
+        """Returns whether this has cancelled the block, and nothing else has."""
+        task, self._task = self._task, None
+        return task is not None and self._cancelled and task.uncancel() <= self._cancellations
+
+    def _interrupt(self, urgent: bool) -> None:
+        self.stop.set()
+        if urgent:
+            self._urgent = True
+            self._loop.call_soon(self._cancel)  # A block that waits for `stop` wakes first.
+
+    def _cancel(self) -> None:
+        if self._task is not None and not self._cancelled:
+            self._cancelled = self._task.cancel()
+
+
+class _AsyncLock(Lock[asyncio.Event]):
+    def __init__(self, request: LockRequest) -> None:
+        super().__init__(request)
+        self._interrupters: dict[LockUse, _Interrupter] = {}
+
+    async def __aenter__(self) -> LockGrant[asyncio.Event]:
+        interrupter = _Interrupter()
+        use = LockUse(self._next_request(), interrupter.request)
+        try:
+            use.start()
+            grant = self._enter(use, await asyncio.wrap_future(use.acquired), interrupter.stop)
+        except BaseException as error:
+            self._abandon(use)
+            if not isinstance(error, GeneratorExit):
+                await asyncio.wrap_future(use.finished)
+            raise
+        self._interrupters[use] = interrupter
+        interrupter.begin()
+        return grant
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        use = self._leave()
+        interrupted = self._interrupters.pop(use).end()
+        if use.inherited or asyncio._get_running_loop() is None:  # The coroutine was discarded.
+            return
+        await asyncio.wrap_future(use.finished)
+        if interrupted and isinstance(error, asyncio.CancelledError):
+            group, why = use.request.group, use.why_lost or use.why_stop
+            raise LockLost(
+                f"the lock '{group}' was lost, and its block was cancelled: {why}", group=group
+            ) from error
+        report_loss(use, error)

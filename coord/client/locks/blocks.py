@@ -1,0 +1,184 @@
+"""What `with` and `async with` have in common: a lock's options, its grant, and nested blocks."""
+
+import asyncio
+import os
+import threading
+import weakref
+from collections.abc import Sequence
+from contextvars import ContextVar
+from dataclasses import replace
+from math import inf
+from typing import Generic, NamedTuple, TypedDict, TypeVar
+
+from coord.client.locks.connections import Target
+from coord.client.locks.use import LockRequest, LockUse
+from coord.client.records import Grant
+from coord.client.runtime.fork import require_usable_grpc
+from coord.client.transport.binding import CLUSTER_VARIABLE
+from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.errors import InvalidArgument, LockLost
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client")
+
+OPEN_TIMEOUT_MS = 30_000
+OPEN_TIMEOUT_MIN_MS = 5_000
+"""With a shorter `timeout_ms`, the nodes still get this long: enough to pass over a hung one."""
+
+Event = TypeVar("Event", asyncio.Event, threading.Event)
+
+
+class LockOptions(TypedDict, total=False):
+    """The keyword arguments of `coord.Member` that a lock takes."""
+
+    endpoints: str | Sequence[str] | None
+    tls: Tls | None
+    token: Token | None
+    discover: bool
+    cluster: str
+    host_clock: str
+    open_timeout_ms: int
+    end_stuck_callbacks: bool
+
+
+class LockGrant(Grant, Generic[Event]):
+    """The `Grant` of a lock, which also tells the block when to end.
+
+    Its attribute `stop` is an `asyncio.Event`, or in `coord.sync` a `threading.Event`. That is set
+    when a quarter of the lease is left, when the lease is lost, and when an operator asks for the
+    slot. A copy or a pickle of this grant is a plain `Grant`.
+    """
+
+    stop: Event
+    _use: LockUse
+
+    def is_held(self) -> bool:
+        """Whether the block may still work. Each call compares the clock with the lease's deadline,
+        without asking a node. False after the block, and in a forked child. Thread-safe."""
+        return self._use.is_held()
+
+    def __eq__(self, other: object) -> bool:
+        return Grant(self.group, self.slot, self.term) == other
+
+    def __hash__(self) -> int:
+        return hash(Grant(self.group, self.slot, self.term))
+
+    def __reduce__(self) -> tuple[type[Grant], tuple[str, int, int]]:
+        return Grant, (self.group, self.slot, self.term)
+
+
+def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> LockRequest:
+    if unknown := options.keys() - LockOptions.__optional_keys__:
+        raise TypeError(f"lock() got an unexpected keyword argument '{min(unknown)}'")
+    if not isinstance(group, str) or not group:
+        raise InvalidArgument(f"a lock needs the name of a group, not {group!r}")
+    is_number = isinstance(timeout_ms, int | float) and not isinstance(timeout_ms, bool)
+    if timeout_ms is not None and not (is_number and 0 <= timeout_ms < inf):
+        raise InvalidArgument(
+            f"timeout_ms must be 0 or more, or None to wait without a limit, not {timeout_ms!r}"
+        )
+    tls = options.get("tls")
+    target = Target(
+        endpoints=tuple(endpoints_or_default(options.get("endpoints"), has_tls=tls is not None)),
+        tls=tls,
+        token=options.get("token"),
+        discover=options.get("discover", True),
+        cluster=options.get("cluster") or os.environ.get(CLUSTER_VARIABLE, ""),
+        host_clock=options.get("host_clock", ""),
+    )
+    open_timeout_ms = max(timeout_ms, OPEN_TIMEOUT_MIN_MS) if timeout_ms else OPEN_TIMEOUT_MS
+    return LockRequest(
+        group=group,
+        target=target,
+        timeout_ms=timeout_ms,
+        open_timeout_ms=options.get("open_timeout_ms", open_timeout_ms),
+        end_stuck_callbacks=options.get("end_stuck_callbacks", True),
+    )
+
+
+class _Caller(NamedTuple):
+    thread: int
+    task: int | None
+
+    @staticmethod
+    def current() -> "_Caller":
+        task = asyncio._get_running_loop() and asyncio.current_task()
+        return _Caller(threading.get_ident(), id(task) if task else None)
+
+
+_enclosing: ContextVar[tuple[tuple[LockUse, _Caller], ...]] = ContextVar("locks", default=())
+"""The uses that this code or the code that started it has entered. Some may have ended. A thread's
+identity is not enough: a pool may enter a block for one request, and then serve the next."""
+
+
+class Lock(Generic[Event]):
+    """May be entered repeatedly, and by several threads or tasks at once."""
+
+    def __init__(self, request: LockRequest) -> None:
+        self._request = request
+        self._entered: dict[LockUse, tuple[_Caller, LockGrant[Event]]] = {}
+
+    def _next_request(self) -> LockRequest:
+        require_usable_grpc()
+        request, caller = self._request, _Caller.current()
+        holders = [
+            holder
+            for use, holder in _enclosing.get()
+            if not use.ended
+            and use.request.group == request.group
+            and not set(use.request.target.endpoints).isdisjoint(request.target.endpoints)
+        ]
+        if not holders:
+            return request
+        nested = caller in holders or _Caller(caller.thread, None) in holders
+        return replace(request, nested=nested, inside_holder=True)
+
+    def _enter(self, use: LockUse, granted: Grant, stop: Event) -> LockGrant[Event]:
+        grant: LockGrant[Event] = LockGrant(granted.group, granted.slot, granted.term)
+        vars(grant).update(stop=stop, _use=use)
+        # A KeyboardInterrupt can strike between the block and the first line of `__exit__`.
+        weakref.finalize(grant, _release_forgotten, use).atexit = False
+        caller = _Caller.current()
+        _enclosing.set((*(one for one in _enclosing.get() if not one[0].ended), (use, caller)))
+        self._entered[use] = caller, grant
+        return grant
+
+    def _leave(self) -> LockUse:
+        """Begins the release of the caller's innermost use."""
+        caller, entered = _Caller.current(), self._entered.copy()
+        own = [use for use, _ in _enclosing.get() if use in entered and entered[use][0] == caller]
+        # Frameworks may leave a block in another thread or task than the one that entered it.
+        uses = own[-1:] or list(entered)
+        if len(uses) != 1:
+            raise InvalidArgument(
+                f"cannot tell which use of the lock '{self._request.group}' has ended: leave it "
+                f"where it was entered, or call lock() for each use"
+            )
+        uses[0].end()
+        del self._entered[uses[0]]
+        return uses[0]
+
+    def _abandon(self, use: LockUse) -> None:
+        use.end()
+        self._entered.pop(use, None)
+
+
+def _release_forgotten(use: LockUse) -> None:
+    if not use.ended and not use.inherited:
+        use.end()
+        log.warning("the lock '%s' is released: nothing refers to it any more", use.request.group)
+
+
+def report_loss(use: LockUse, error: BaseException | None) -> None:
+    """An error of the block is not replaced."""
+    if not use.why_lost:
+        return
+    group = use.request.group
+    text = (
+        f"the lock '{group}' was lost before its block ended, so another holder may have worked "
+        f"at the same time: {use.why_lost}"
+    )
+    if error is None:
+        raise LockLost(text, group=group)
+    error.add_note(text)
+    log.warning("%s", text)

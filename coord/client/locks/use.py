@@ -1,0 +1,301 @@
+"""One use of a lock: a member that joins, holds one slot while a block runs, and leaves.
+
+To the member, the block is an `on_demote` that has not returned. So the slot is not released while
+the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`).
+"""
+
+import asyncio
+import contextvars
+import os
+import re
+import shlex
+import socket
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+
+from coord.api.v1 import member_pb2
+from coord.client.aio import Member
+from coord.client.callbacks.calls import current_call
+from coord.client.locks.connections import KeptConnection, Target, connections
+from coord.client.records import Grant
+from coord.client.runner import SessionRunner
+from coord.client.runtime.loop_thread import shared_loop
+from coord.client.runtime.timers import DeadlineTimer
+from coord.client.session import LeaseTracker
+from coord.errors import Conflict, CoordError, LockTimeout, NotFound, Unavailable
+from coord.logqueue import sdk_logger
+from coord.system import SystemRandomSource
+
+log = sdk_logger("coord.client")
+
+UNEXPLAINED_MS = 1_000
+"""Older nodes do not refuse a lock. If their roles cannot show whether a grant will follow, it is
+awaited this long."""
+SUSPECT_MS = 5_000
+"""A wait that may be a deadlock is logged after this time."""
+
+_running: set[asyncio.Task[None]] = set()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LockRequest:
+    group: str
+    target: Target
+    timeout_ms: int | None
+    open_timeout_ms: int
+    end_stuck_callbacks: bool
+    nested: bool = False
+    """The caller itself holds this lock, so it must not wait."""
+    inside_holder: bool = False
+    """The caller was started by a block that holds this lock, and that may be waiting for it."""
+
+
+def new_member_id() -> str:
+    """Nodes recognize this form, and keep no record of such a member."""
+    host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())
+    return f"lock-{host}-{os.getpid()}-{SystemRandomSource().token(4).hex()}"
+
+
+class LockUse:
+    """The public methods are for any thread. The others run in the shared loop."""
+
+    def __init__(self, request: LockRequest, on_stop: Callable[[bool], object]) -> None:
+        """`on_stop(urgent)` is called in the shared loop when the block has to end, possibly
+        several times. Raises ConfigError where gRPC cannot work."""
+        self.request = request
+        self.acquired: Future[Grant] = Future()
+        """If it fails, the member has left already."""
+        self.finished: Future[None] = Future()
+        """The member has left."""
+        for future in (self.acquired, self.finished):
+            future.set_running_or_notify_cancel()  # So that no waiter can cancel it.
+        self.ended = False
+        """The block has ended, or will not begin."""
+        self.why_stop = ""
+        """Why the block was asked to end."""
+        self.why_lost = ""
+        """Why another holder may have begun before the block ended."""
+        self._on_stop: Callable[[bool], object] | None = on_stop
+        self._loop = shared_loop()
+        self._pid = os.getpid()
+        self._tracker = LeaseTracker()
+        self._task: asyncio.Task[None] | None = None
+        self._member: Member | None = None
+        self._grant: Grant | None = None
+        self._session: bytes | None = None
+        self._lease_timer: DeadlineTimer | None = None
+        self._leaving = asyncio.Event()
+
+    @property
+    def inherited(self) -> bool:
+        """True in a forked child."""
+        return os.getpid() != self._pid
+
+    def start(self) -> None:
+        # With the caller's context, the member would count as part of another member's work.
+        self._loop.call_soon_threadsafe(self._start, context=contextvars.Context())
+
+    def end(self) -> None:
+        """Releases the lock or stops waiting for it, which then continues whatever the caller does.
+        May be called repeatedly, and before `start`."""
+        if not self.inherited:
+            self.ended = True
+            self._loop.call_soon_threadsafe(self._end, context=contextvars.Context())
+
+    def is_held(self) -> bool:
+        member, grant = self._member, self._grant
+        if self.ended or member is None or grant is None:
+            return False
+        return member.term(grant.slot) == grant.term
+
+    def _start(self) -> None:
+        self._task = self._loop.create_task(self._run())
+        _running.add(self._task)
+        self._task.add_done_callback(self._finish)
+
+    def _end(self) -> None:
+        if self._task is None:
+            if not self.finished.done():
+                self.finished.set_result(None)
+        elif not self._leaving.is_set():
+            self._check_loss()
+            self._leaving.set()
+            if self._grant is None:
+                self._task.cancel()
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        _running.discard(task)
+        self._member = self._task = self._on_stop = None
+        error = None if task.cancelled() else task.exception()
+        if not self.finished.done():
+            self.finished.set_result(None)
+        if error is not None and self._grant is not None:
+            log.error("the lock '%s' was not released", self.request.group, exc_info=error)
+        elif error is not None and not self.ended:
+            self.acquired.set_exception(error)
+
+    async def _run(self) -> None:
+        request = self.request
+        with connections.borrow(request.target) as connection:
+            member = self._member = connection.member(
+                request.group,
+                new_member_id(),
+                capacity=1,
+                open_timeout_ms=request.open_timeout_ms,
+                end_stuck_callbacks=request.end_stuck_callbacks,
+                on_demote=self._on_demote,
+                tracker=self._tracker,
+            )
+            member._witness = ""  # It would remember every use for as long as the process lives.
+            waits = request.timeout_ms != 0 and not request.nested
+            mode = member_pb2.LOCK_MODE_WAIT if waits else member_pb2.LOCK_MODE_NO_WAIT
+            member._open_request.lock = mode
+            try:
+                self._grant = await self._acquire(member, connection)
+                self._session = self._tracker.session
+                self._watch_lease(member._require_runner())
+                self.acquired.set_result(self._grant)
+                await self._leaving.wait()
+            finally:
+                self._leaving.set()
+                if self._lease_timer is not None:
+                    self._lease_timer.cancel()
+                await member.close()
+
+    # Acquiring.
+
+    async def _acquire(self, member: Member, connection: KeptConnection) -> Grant:
+        request, began_s = self.request, self._loop.time()
+
+        def left_ms(timeout_ms: int) -> int:
+            return max(0, timeout_ms - int((self._loop.time() - began_s) * 1000))
+
+        await self._join(member)
+        runner, holders = member._require_runner(), []
+        until = runner.changes.until
+
+        def granted() -> bool:
+            return bool(member.terms())
+
+        timeout_ms = 0 if request.nested else request.timeout_ms
+        if timeout_ms is None and request.inside_holder and not await until(granted, SUSPECT_MS):
+            log.warning(
+                "waiting for the lock '%s' in code that its holder has started; if the holder "
+                "waits for this code, that is a deadlock",
+                request.group,
+            )
+        if not await until(granted, None if timeout_ms is None else left_ms(timeout_ms)):
+            # However short the timeout, the nodes get the time to grant a free lock.
+            await self._await_answer(member, runner, left_ms(request.open_timeout_ms))
+        if not granted() and member.lease_left_ms():
+            holders = [owner.member for owner in runner.owners.values()]
+            if timeout_ms or not holders:  # The roles of a member that has waited may be old.
+                with suppress(CoordError):
+                    holders = await connection.holders(request.group)
+            if member.member in holders:
+                await until(granted, max(UNEXPLAINED_MS, left_ms(request.open_timeout_ms)))
+        while not (terms := member.terms()) and timeout_ms is None:
+            await until(granted)
+        for slot, term in terms.items():
+            return Grant(request.group, slot, term)
+        if member.member in holders or not member.lease_left_ms():
+            raise Unavailable(
+                f"the lock '{request.group}' was not acquired, because the nodes have stopped "
+                f"answering (tried {', '.join(request.target.endpoints)}); are more than half of "
+                f"them running?"
+            )
+        raise self._timeout_error(holders[0] if holders else "")
+
+    async def _join(self, member: Member) -> None:
+        group = self.request.group
+        try:
+            await member.start()
+        except NotFound:
+            raise NotFound(
+                f"there is no group '{group}' for the lock: create it once with "
+                f"`coordctl group create {shlex.quote(group)}`",
+                group=group,
+            ) from None
+        except Conflict as refusal:
+            if "holder" not in refusal.facts:
+                raise
+            raise self._timeout_error(refusal.facts["holder"], refusal.message) from None
+
+    async def _await_answer(self, member: Member, runner: SessionRunner, timeout_ms: int) -> None:
+        """Returns when the member has a slot, or is not going to get one soon."""
+        tracker, until = self._tracker, runner.changes.until
+
+        def decided() -> bool:
+            others = [one for one in runner.owners.values() if one.member != member.member]
+            full = 0 < runner.listed_slots <= len(others)
+            return bool(member.terms()) or tracker.is_lock or full
+
+        def answered() -> bool:
+            return tracker.paused is not None and member.lease_left_ms() > 0
+
+        if await until(answered, timeout_ms):
+            explained = runner.listed_slots and not tracker.paused
+            await until(decided, timeout_ms if explained else UNEXPLAINED_MS)
+
+    def _timeout_error(self, holder: str, refusal: str = "") -> LockTimeout:
+        request = self.request
+        text = f"the lock '{request.group}' "
+        if request.nested:
+            text += "is held by this thread or task itself, and cannot be taken twice"
+        elif holder:
+            text += f"is held by {holder}"
+            text += f" after a wait of {request.timeout_ms} ms" if request.timeout_ms else ""
+        else:
+            text += f"has no holder, but was not granted{f' ({refusal})' if refusal else ''}: "
+            text += f"see `coordctl explain {shlex.quote(request.group)}`"
+        return LockTimeout(text, group=request.group, holder=holder)
+
+    # Holding.
+
+    def _watch_lease(self, runner: SessionRunner) -> None:
+        """Asks the block to end when a quarter of the lease is left, as for a member's work."""
+        now, left_ms = runner.clock.member_ms(), runner.ownership.left_ms()
+        margin_ms = runner.ownership.lease_ms // 4
+        if left_ms <= margin_ms:
+            self._check_loss()
+            self._ask_to_stop("no heartbeat was acknowledged, and the lease is ending", urgent=True)
+        if left_ms:
+            at = now + (left_ms - margin_ms if left_ms > margin_ms else left_ms)
+            self._lease_timer = DeadlineTimer(runner.clock, at, lambda: self._watch_lease(runner))
+
+    def _check_loss(self, why: str = "") -> None:
+        member, grant, tracker = self._member, self._grant, self._tracker
+        if member is None or grant is None or self.why_lost:
+            return
+        if not member.lease_left_ms():
+            self.why_lost = "the lease ran out: no heartbeat was acknowledged in time"
+        elif tracker.session != self._session or not tracker.owns(grant.slot, grant.term):
+            self.why_lost = why or "the session has ended"
+
+    def _on_demote(self, grant: Grant) -> Awaitable[None] | None:
+        if grant != self._grant or self._leaving.is_set():
+            return None
+        if (call := current_call.get()) is not None:
+            call.name = f"the block that holds the lock '{grant.group}'"
+        self._check_loss(grant.why)
+        self._ask_to_stop(grant.why, urgent=bool(self.why_lost))
+        return self._await_block(grant.why)
+
+    async def _await_block(self, why: str) -> None:
+        overdue = self._loop.call_later(
+            self._tracker.release_timeout_ms / 1000, lambda: self._ask_to_stop(why, urgent=True)
+        )
+        while not self._leaving.is_set():
+            with suppress(asyncio.CancelledError):  # That would not have stopped the block.
+                await self._leaving.wait()
+        overdue.cancel()
+
+    def _ask_to_stop(self, why: str, *, urgent: bool) -> None:
+        if self._on_stop is None or self.ended:
+            return
+        first, self.why_stop = not self.why_stop, self.why_stop or why
+        self._on_stop(urgent)
+        if first:
+            log.warning("the block that holds the lock '%s' must end: %s", self.request.group, why)

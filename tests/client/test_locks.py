@@ -1,0 +1,367 @@
+"""coord.lock and coord.sync.lock, with a real node."""
+
+import asyncio
+import gc
+import os
+import pickle
+import signal
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+import coord
+import coord.testing
+from coord.client.locks.connections import IDLE_MAX, connections
+from coord.client.locks.use import LockUse
+from coord.errors import InvalidArgument, LockLost, LockTimeout, NotFound, Unavailable
+from tests.support.client.programs import Programs
+from tools.polling import eventually, wait_for
+
+pytestmark = pytest.mark.slow
+
+SETTINGS = """
+[[group]]
+name = "jobs"
+lease = "60s"
+
+[[group]]
+name = "pair"
+lease = "60s"
+slots = 2
+
+[[group]]
+name = "short"
+lease = "2s"
+slots = 3
+
+[[group]]
+name = "impatient"
+lease = "10s"
+release_timeout = "1s"
+"""
+"""With a lease of a minute, a session that was left behind fails the next use."""
+
+
+@pytest.fixture(scope="module")
+def running():
+    with coord.testing.Cluster(nodes=1, groups=[], settings=SETTINGS) as cluster:
+        yield cluster
+    connections.before_fork()
+
+
+@pytest.fixture(autouse=True)
+def cluster(running, monkeypatch):
+    monkeypatch.setenv("COORD_ENDPOINTS", ",".join(running.endpoints))
+    return running
+
+
+@pytest.fixture
+def programs(cluster, tmp_path):
+    with Programs(tmp_path, cluster.endpoints) as programs:
+        yield programs
+
+
+@contextmanager
+def frozen(cluster):
+    process = cluster._local.nodes["n1"].process
+    os.kill(process.pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(process.pid, signal.SIGCONT)
+
+
+def coordctl(*arguments):
+    command = [Path(sys.executable).with_name("coordctl"), *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60)
+
+
+def sessions(group="jobs"):
+    with coord.sync.Client() as client:
+        return [one for one in client.members(group) if one.state == "live"]
+
+
+def use(group="jobs", **options):
+    with coord.sync.lock(group, **options) as grant:
+        return grant.term
+
+
+def elsewhere(function, *args, **keywords):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *args, **keywords).result()
+
+
+def test_threads_and_event_loops_that_share_one_lock_object_take_turns():
+    blocking, awaited, events = coord.sync.lock("jobs"), coord.lock("jobs"), []
+
+    def in_thread():
+        for _ in range(4):
+            with blocking as grant:
+                events.append(grant.term)
+                time.sleep(0.002)
+                events.append(grant.term)
+
+    async def in_task():
+        async with awaited as grant:
+            events.append(grant.term)
+            await asyncio.sleep(0.002)
+            events.append(grant.term)
+
+    async def in_loop():
+        await asyncio.gather(*(in_task() for _ in range(4)))
+
+    with ThreadPoolExecutor(4) as pool:
+        jobs = [pool.submit(in_thread) for _ in range(2)]
+        jobs += [pool.submit(asyncio.run, in_loop()) for _ in range(2)]
+    assert [job.result() for job in jobs] == [None] * 4
+    assert events == sorted([*set(events)] * 2)
+    assert len(events) == 32
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 50])
+def test_a_held_lock_raises_an_error_that_names_the_holder(timeout_ms):
+    with coord.sync.lock("jobs", timeout_ms=timeout_ms):
+        (holder,) = sessions()
+        with pytest.raises(LockTimeout, match=f"held by {holder.member}") as raised:
+            elsewhere(use, timeout_ms=timeout_ms)
+        assert sessions() == [holder]
+    assert isinstance(raised.value, TimeoutError)
+    copy = pickle.loads(pickle.dumps(raised.value))  # As Celery does with a task's error.
+    assert (str(copy), copy.facts["holder"]) == (str(raised.value), holder.member)
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 1])
+def test_a_free_lock_is_acquired_from_slow_nodes(cluster, timeout_ms):
+    with ThreadPoolExecutor(1) as pool:
+        with frozen(cluster):
+            result = pool.submit(use, timeout_ms=timeout_ms, open_timeout_ms=60_000)
+            time.sleep(0.2)
+        assert result.result() > 0
+
+
+def test_silent_nodes_are_no_timeout(cluster):
+    use()
+    with frozen(cluster), pytest.raises(Unavailable) as raised:
+        use("short", timeout_ms=100, open_timeout_ms=100)
+    assert not isinstance(raised.value, TimeoutError)
+
+
+def test_the_grant_is_a_grant():
+    with coord.sync.lock("jobs") as grant, coord.sync.Client() as client:
+        plain = coord.Grant("jobs", 0, grant.term)
+        assert isinstance(grant, coord.Grant)
+        assert {plain, grant, pickle.loads(pickle.dumps(grant))} == {plain}
+        assert client.check_term("jobs", grant.term)
+        assert grant.is_held()
+        assert not grant.stop.is_set()
+    assert not grant.is_held()
+
+
+def test_a_group_admits_one_holder_for_each_slot():
+    with coord.sync.lock("pair") as first, coord.sync.lock("pair") as second:
+        assert {first.slot, second.slot} == {0, 1}
+        with pytest.raises(LockTimeout):
+            elsewhere(use, "pair", timeout_ms=0)
+
+
+def test_the_command_and_the_sdk_exclude_each_other():
+    with coord.sync.lock("jobs"):
+        assert coordctl("lock", "jobs", "--no-wait", "--", "true").returncode == 75
+    inner = "import coord.sync\nwith coord.sync.lock('jobs', timeout_ms=0): pass"
+    assert "LockTimeout" in coordctl("lock", "jobs", "--", sys.executable, "-c", inner).stderr
+
+
+def test_bad_arguments_say_what_to_do():
+    with pytest.raises(NotFound, match="coordctl group create missing"):
+        use("missing")
+    for timeout_ms in (-1, "5s", True, float("nan")):
+        with pytest.raises(InvalidArgument, match="timeout_ms"):
+            coord.lock("jobs", timeout_ms=timeout_ms)
+    with pytest.raises(TypeError, match="'timeout'"):
+        coord.sync.lock("jobs", timeout=5)
+
+
+async def test_nesting_raises_but_a_task_of_the_holder_may_wait():
+    async def nested():
+        async with coord.lock("jobs") as grant:
+            return grant.term
+
+    with coord.sync.lock("jobs"), pytest.raises(LockTimeout, match="twice"):
+        use()
+    async with coord.lock("jobs") as grant:
+        with pytest.raises(LockTimeout, match="twice"):
+            await nested()
+        task = asyncio.create_task(nested())
+        await eventually(lambda: len(sessions()) == 2)
+    assert await task > grant.term
+
+
+def test_a_block_may_end_in_another_thread():
+    lock = coord.sync.lock("jobs")
+    elsewhere(lock.__enter__)
+    lock.__exit__(None, None, None)
+    assert use(timeout_ms=0)
+
+
+def test_a_lock_that_nothing_can_release_any_more_is_released():
+    grant = coord.sync.lock("jobs").__enter__()
+    gc.collect()
+    assert grant.is_held()
+    del grant
+    gc.collect()
+    assert use(timeout_ms=30_000)
+
+
+async def test_a_cancellation_at_any_point_leaves_no_session():
+    async def hold():
+        async with coord.lock("jobs"):
+            await asyncio.sleep(0)
+
+    began = time.monotonic()
+    await hold()
+    took_s = time.monotonic() - began
+    for step in range(30):
+        task = asyncio.create_task(hold())
+        await asyncio.sleep(took_s * step / 25)
+        for _ in range(1 + step % 2):
+            task.cancel()
+            await asyncio.sleep(0)
+        await asyncio.wait({task})
+    await eventually(lambda: not sessions(), timeout_s=30)
+    async with coord.lock("jobs", timeout_ms=0):
+        waiter = asyncio.create_task(hold())
+        await eventually(lambda: len(sessions()) == 2)
+        waiter.cancel()
+        await asyncio.wait({waiter})
+        assert len(sessions()) == 1
+
+
+def test_ctrl_c_ends_a_wait_and_a_block(programs):
+    source = "import coord.sync, time\nwith coord.sync.lock('jobs'): print('in'); time.sleep(99)"
+    holder = programs.start("-c", source)
+    holder.expect("in\n")
+    waiter = programs.start("-c", source)
+    wait_for(lambda: len(sessions()) == 2)
+    for program, left in ((waiter, 1), (holder, 0)):
+        program.process.send_signal(signal.SIGINT)
+        program.finish(-signal.SIGINT)
+        assert len(sessions()) == left
+
+
+async def test_blocks_learn_of_a_lost_lease(cluster):
+    """One outage serves all three."""
+    entered, failure = asyncio.Semaphore(0), ValueError("the block's own")
+
+    async def sleep():
+        async with coord.lock("short"):
+            entered.release()
+            await asyncio.Event().wait()
+
+    def block(loop, error):
+        with coord.sync.lock("short") as grant:
+            loop.call_soon_threadsafe(entered.release)
+            assert grant.stop.wait(60)
+            wait_for(lambda: not grant.is_held())
+            if error:
+                raise error
+
+    loop = asyncio.get_running_loop()
+    jobs = (sleep(), *(asyncio.to_thread(block, loop, error) for error in (None, failure)))
+    tasks = [asyncio.create_task(job) for job in jobs]
+    for _ in tasks:
+        await entered.acquire()
+    with frozen(cluster):
+        cancelled, returned, raised = await asyncio.gather(*tasks, return_exceptions=True)
+    assert (type(cancelled), type(returned), raised) == (LockLost, LockLost, failure)
+    assert "cancelled" in str(cancelled)
+    assert tasks[0].cancelling() == 0
+    assert "another holder may have worked" in str(returned)
+    assert "another holder may have worked" in failure.__notes__[0]
+
+
+def test_a_switchover_waits_for_the_block():
+    with ThreadPoolExecutor(2) as pool:
+        with coord.sync.lock("jobs") as grant:
+            waiter = pool.submit(use)
+            wait_for(lambda: len(sessions()) == 2)
+            pool.submit(coordctl, "switchover", "jobs")
+            assert grant.stop.wait(60)
+            assert not grant.is_held()
+            time.sleep(0.3)
+            assert not waiter.done()
+        assert waiter.result() > grant.term
+
+
+async def test_a_switchover_cancels_a_block_only_after_the_release_timeout():
+    with pytest.raises(LockLost, match="cancelled"):  # noqa: PT012
+        async with coord.lock("impatient", end_stuck_callbacks=False) as grant:
+            waiter = asyncio.create_task(asyncio.to_thread(use, "impatient"))
+            await eventually(lambda: len(sessions("impatient")) == 2)
+            moving = asyncio.create_task(asyncio.to_thread(coordctl, "switchover", "impatient"))
+            await grant.stop.wait()
+            await asyncio.sleep(0.01)
+            overlapped = waiter.done()
+            await asyncio.Event().wait()
+    assert not overlapped
+    assert await waiter > grant.term
+    await moving
+
+
+def test_a_block_that_ignores_a_switchover_ends_the_process(programs):
+    source = (
+        "import coord.sync, time\nwith coord.sync.lock('impatient'): print('in'); time.sleep(99)"
+    )
+    holder = programs.start("-c", source)
+    holder.expect("in\n")
+    programs.start("-c", source)
+    wait_for(lambda: len(sessions("impatient")) == 2)
+    programs.start(Path(sys.executable).with_name("coordctl"), "switchover", "impatient")
+    assert "the block that holds the lock 'impatient' did not stop" in holder.finish(70)
+
+
+def test_workers_that_are_forked_between_uses_compete(programs):
+    program = programs.script("""
+        import multiprocessing, os, sys, coord.sync
+
+        def use(_):
+            with coord.sync.lock("jobs") as grant:
+                return grant.term
+
+        with coord.sync.lock("jobs") as kept:
+            pass
+        with multiprocessing.get_context("fork").Pool(2) as pool:
+            print("terms", len({use(0), *pool.map(use, range(6))}))
+        with coord.sync.lock("jobs") as grant:
+            if (child := os.fork()) == 0:
+                print("child", grant.is_held())
+                sys.exit()
+            os.waitpid(child, 0)
+            with coord.sync.Client() as client:
+                print("parent", grant.is_held(), client.check_term("jobs", grant.term))
+    """)
+    assert program.finish().splitlines() == ["terms 7", "child False", "parent True True"]
+
+
+def test_uses_share_one_stream_and_leave_nothing_behind():
+    def measure():
+        gc.collect()
+        kept = sum(isinstance(one, LockUse) for one in gc.get_objects())
+        streams = [stream for one in connections._open for stream in one._streams.values()]
+        routes = sum(len(one._by_session) + len(one._by_request_id) for one in streams)
+        return kept, streams, routes, threading.active_count()
+
+    connections.before_fork()
+    use()
+    before = measure()
+    for _ in range(50):
+        use()
+    assert measure() == before
+    for _ in range(2 * IDLE_MAX):
+        use(token=lambda: "a-new-function-each-time")
+    assert len(connections._open) == IDLE_MAX

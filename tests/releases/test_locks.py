@@ -1,0 +1,38 @@
+"""The SDK's lock with the nodes of earlier releases, to which each use is an ordinary member."""
+
+import asyncio
+
+import pytest
+
+import coord
+from coord.daemon.local import LocalCluster
+from coord.errors import LockTimeout, NotFound
+from tests.support.releases.installations import run_from
+from tools.polling import eventually
+
+pytestmark = pytest.mark.slow
+
+
+async def test_the_lock_works_with_old_nodes(previous_release, tmp_path):
+    settings = '[[group]]\nname = "jobs"\nlease = "60s"\n'
+    places = [run_from(previous_release)]
+    cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=settings, places=places)
+    events = []
+
+    async def use(timeout_ms=None):
+        async with coord.lock("jobs", timeout_ms=timeout_ms, endpoints=cluster.endpoints) as grant:
+            events.append(grant.term)
+            await asyncio.sleep(0.01)
+            events.append(grant.term)
+        return grant
+
+    async with asyncio.timeout(50), cluster:
+        await eventually(lambda: use(0), ignoring=(NotFound,))
+        await asyncio.gather(*(use() for _ in range(4)))
+        async with coord.lock("jobs", timeout_ms=1, endpoints=cluster.endpoints):
+            for timeout_ms in (0, 50):
+                with pytest.raises(LockTimeout, match="held by lock-"):
+                    await asyncio.create_task(use(timeout_ms))
+        await use(0)
+    assert events == sorted([*set(events)] * 2)
+    assert len(events) == 12
