@@ -123,12 +123,15 @@ def main() -> None:
         help="run `outage` without failsafe mode",
     )
     options.add_argument(
-        "--tls", action="store_true", default=None, help="run `members` and `writes` with TLS"
+        "--tls",
+        action="store_true",
+        default=None,
+        help="run `members`, `writes` and `locks` with TLS",
     )
     options.add_argument(
         "--seconds",
         type=float,
-        help="duration of `members`, `overload` and `outage`; "
+        help="duration of `members`, `overload`, `outage` and each step of `locks`; "
         "when `failovers` and `postgres` stop killing",
     )
     options.add_argument("--rounds", type=int, help="number of kills or other repetitions")

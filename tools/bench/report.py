@@ -9,6 +9,8 @@ POSTGRES, SCALE = "postgres", "scale"
 TITLES = {
     "coord, agent": "coord, an agent on each host",
     "coord_same_lease": "coord, Patroni's lease",
+    "etcd_lease_per_use": "etcd, a lease for each use",
+    "etcd_kept_lease": "etcd, a kept lease",
     "patroni": "Patroni",
     "patroni_tuned": "Patroni, tuned",
     "zookeeper": "ZooKeeper",

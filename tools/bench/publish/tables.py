@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from tools.bench.cases import callers, recovery
+from tools.bench.cases import callers, locks, recovery
 from tools.bench.publish.parts import Records
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -322,6 +322,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "outage": format_outage,
     "heartbeats": format_heartbeats,
     "writes": format_writes,
+    "locks": lambda records: locks.format_table(get(records, "locks")),
     "overload": format_overload,
     "recovery": format_recovery,
     "idle": format_idle,
