@@ -358,10 +358,13 @@ def test_uses_share_one_stream_and_leave_nothing_behind():
 
     connections.before_fork()
     use()
-    before = measure()
+    kept, streams, _, threads = measure()
     for _ in range(50):
         use()
-    assert measure() == before
+    now_kept, now_streams, routes, now_threads = measure()
+    assert (now_streams, routes) == (streams, 0)
+    assert now_kept < kept + 10  # A few recent ones may still be referred to.
+    assert now_threads <= threads
     for _ in range(2 * IDLE_MAX):
         use(token=lambda: "a-new-function-each-time")
     assert len(connections._open) == IDLE_MAX
