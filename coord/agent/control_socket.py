@@ -12,13 +12,11 @@ import asyncio
 import json
 import logging
 import os
-import socket
-import struct
 from collections.abc import Callable
 from pathlib import Path
 
 from coord.agent.witness.monitor import Witness
-from coord.client.witness import ask
+from coord.client.witness import ask, peer_credentials
 from coord.core.ids import NAME
 from coord.errors import (
     ConfigError,
@@ -86,7 +84,7 @@ class ControlSocket:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 request = json.loads(await reader.readline())
-            response = self._handle(request, *_peer_credentials(writer.get_extra_info("socket")))
+            response = self._handle(request, *peer_credentials(writer.get_extra_info("socket")))
             if request["ask"] == "entrust":
                 await self._witness.saved()
         except CoordError as error:
@@ -127,11 +125,3 @@ class ControlSocket:
             self._witness.add_holder(str(request["witness"]), pid, child, start_time)
             return {}
         raise InvalidArgument("unknown request; expected register, entrust, reload or status")
-
-
-def _peer_credentials(connection: socket.socket) -> tuple[int, int]:
-    """The peer's pid and uid, as recorded by the kernel at connect time."""
-    size = struct.calcsize("3i")
-    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
-    pid, user, _ = struct.unpack("3i", credentials)
-    return pid, user

@@ -10,6 +10,7 @@ from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardedProcess
 from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.timeouts import scaled
 from coord.api.v1 import types_pb2
 from coord.core.replication import shorten
 from coord.errors import CoordError
@@ -82,7 +83,7 @@ class DiagnosticsCollector:
                 await asyncio.sleep(AWAIT_START_S)
                 continue
             try:
-                async with asyncio.timeout(EXAMINE_TIMEOUT_S):
+                async with asyncio.timeout(scaled(EXAMINE_TIMEOUT_S)):
                     self._last = await database.examine()
                 self._examined = self._logins_of = process
             except Exception as error:

@@ -9,6 +9,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor import Supervisor, SupervisorHandoff
+from coord.agent.timeouts import scaled
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState
@@ -38,6 +39,8 @@ class AgentHandoff:
     """See `AddressPlan.to_json`."""
     restart: dict[str, Any] | None = None
     """See `RestartFollower.to_json`. Only during the member's step of a rolling restart."""
+    timeout_factor: float | None = None
+    """See `timeouts`. Only if it is not 1. In failsafe mode, no node may be there to repeat it."""
 
     def to_json(self) -> dict[str, Any]:
         fields = {
@@ -50,6 +53,7 @@ class AgentHandoff:
             "pause": self.pause,
             "virtual_ip": self.virtual_ip,
             "restart": self.restart,
+            "timeout_factor": self.timeout_factor,
         }
         return {key: value for key, value in fields.items() if value is not None}
 
@@ -66,6 +70,7 @@ class AgentHandoff:
             pause=fields.get("pause"),
             virtual_ip=fields.get("virtual_ip"),
             restart=fields.get("restart"),
+            timeout_factor=fields.get("timeout_factor"),
         )
 
 
@@ -116,6 +121,7 @@ class HandoffWriter:
                 pause=self._supervisor.tolerated_checks() if self._supervisor.paused else None,
                 virtual_ip=self._addresses.to_json(promoted=program.working is not None),
                 restart=self._restart(),
+                timeout_factor=scaled(1) if scaled(1) > 1 else None,
             ).to_json()
         if state != self._stored:
             self._stored = state

@@ -10,6 +10,7 @@ import logging
 from dataclasses import replace
 from typing import assert_never
 
+from coord.agent import timeouts
 from coord.agent.actions import (
     Action,
     ChangeRole,
@@ -71,6 +72,8 @@ class ManagedMember:
         self._clock = clock
         self._handoff = handoff
         inherited = self._inherited = AgentHandoff.from_json(handoff.state) if handoff else None
+        if inherited and inherited.timeout_factor:
+            timeouts.set_factor(inherited.timeout_factor)
         plan = AddressPlan.after(
             inherited.virtual_ip if inherited else None, settings.virtual_ips, settings.hooks
         )
@@ -390,7 +393,7 @@ def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan)
         has_data=isinstance(driver, DatabaseDriver),
         checks=checks,
         stop_timeout_ms=program.stop_timeout_ms,
-        start_timeout_ms=program.start_timeout_ms,
+        start_timeout_ms=timeouts.effective_ms(program.start_timeout_ms),
         restarts=program.restarts,
         within_ms=program.within_ms,
     )

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
+from coord.agent import timeouts
 from coord.agent.actions import Apply, Grant
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import RoleContext
@@ -240,6 +241,11 @@ class GroupMembership:
     def _handle_update(self) -> None:
         """Handles a message from the coordinator, or promises that extend the lease."""
         now, member = self._now(), self.member
+        if self._tracker.paused is not None:  # The nodes have sent roles.
+            timeouts.set_factor(self._tracker.timeout_factor)
+        self._supervisor.start_timeout_ms = timeouts.effective_ms(
+            self._settings.program.start_timeout_ms
+        )
         # Also pass on that there is no primary, so that the same primary's return counts as a
         # change.
         primary = self._failsafe.primary = self.primary()

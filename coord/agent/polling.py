@@ -12,6 +12,7 @@ from coord.agent.membership import GroupMembership
 from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import BackgroundTasks
+from coord.agent.timeouts import scaled
 from coord.core.replication import Replication, ReplicationState
 from coord.interfaces import Clock
 
@@ -132,7 +133,7 @@ class DriverPoller:
             if self._supervisor.phase != Phase.STARTING or self._program.process is None:
                 continue
             try:
-                async with asyncio.timeout(STARTUP_POLL_TIMEOUT_S):
+                async with asyncio.timeout(scaled(STARTUP_POLL_TIMEOUT_S)):
                     progress = await driver.startup_progress()
             except Exception as error:
                 log.warning("cannot read the progress of recovery: %r", error)

@@ -161,6 +161,8 @@ class Supervisor:
     ) -> None:
         self._last_interruption = last_interruption
         self.rules = rules
+        self.start_timeout_ms = rules.start_timeout_ms
+        """A default may change once the cluster's timing is known."""
         self.phase = Phase.DOWN
         self.active_grant: Grant | None = None
         """The grant that processes may be working under. Set before they start, and cleared after
@@ -552,7 +554,7 @@ class Supervisor:
         return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
 
     def _describe_late_start(self) -> str:
-        timeout_ms, missing = self.rules.start_timeout_ms, ", ".join(self._pending_checks())
+        timeout_ms, missing = self.start_timeout_ms, ", ".join(self._pending_checks())
         reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
         return "; ".join(filter(None, (reason, self._pending_causes())))
 
@@ -567,7 +569,7 @@ class Supervisor:
             self._awaited_ms, self._late = None, ""
 
     def _start_deadline_ms(self) -> MemberMs:
-        return max(self._started_ms, self._progressed_ms) + self.rules.start_timeout_ms
+        return max(self._started_ms, self._progressed_ms) + self.start_timeout_ms
 
     def _desired_grant(self, now: MemberMs) -> Grant | None:
         """The grant that the program should work under now."""
@@ -778,7 +780,7 @@ class Supervisor:
         """Starts that end early add up. After a pause, the program gets one more full start."""
         if self.paused or self._overdue or self.rules.has_data:
             self._awaited_ms = None
-        elif self._awaited_ms is not None and now >= self._awaited_ms + self.rules.start_timeout_ms:
+        elif self._awaited_ms is not None and now >= self._awaited_ms + self.start_timeout_ms:
             self._late = reason
 
     def _count_failure(self, now: MemberMs) -> int:

@@ -510,6 +510,7 @@ class SessionRunner:
                 if roles.HasField("release_timeout") and roles.session_id == tracker.session:
                     tracker.release_timeout_ms = _ms(roles.release_timeout)
                 if roles.session_id == tracker.session:
+                    tracker.timeout_factor = max(1.0, roles.timeout_factor)
                     self.slots.follow_roles(roles)
                     self.handover.follow_roles(roles)
                     self.serving.start_is_limited = roles.HasField("serve_timeout")

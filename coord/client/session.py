@@ -248,6 +248,8 @@ class LeaseTracker:
         self.release_timeout_ms = STOP_TIMEOUT_MS
         """How long work may take to stop before heartbeats cease, so that a stuck member does not
         keep the slot: the group's setting, as last reported."""
+        self.timeout_factor = 1.0
+        """See `Roles.timeout_factor`."""
         self.paused: bool | None = None
         """Whether an operator has paused the group, as last reported. None: not reported yet."""
         self.restart_notice: RestartNotice | None = None

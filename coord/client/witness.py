@@ -11,11 +11,13 @@ nothing about a process: only the kernel's exit notification counts.
 
 import asyncio
 import json
+import socket
+import struct
 from typing import Any
 
 from coord.errors import CoordError, Unavailable, error_from_name
 from coord.logqueue import sdk_logger
-from coord.system import process_start_time
+from coord.system.process import ProcessStat, process_start_time, process_stat
 
 __all__ = ["ask"]
 
@@ -25,6 +27,8 @@ VARIABLE = "COORD_WITNESS"
 """Names the agent's socket for members that do not pass `witness`."""
 TIMEOUT_S = 0.5
 """A local request takes about a millisecond. A stuck agent must not block the service."""
+BUSY_TIMEOUT_S = 10
+"""Instead, for as long as the agent is seen to use a CPU or to wait for one."""
 REPLY_BYTES_MAX = 1 << 16
 
 
@@ -35,11 +39,11 @@ async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
     Raises the error that the agent returns, or Unavailable if it does not reply.
     """
     try:
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(BUSY_TIMEOUT_S):
             reader, writer = await asyncio.open_unix_connection(socket, limit=REPLY_BYTES_MAX)
             try:
                 writer.write(json.dumps({"ask": question, **facts}).encode() + b"\n")
-                reply = json.loads(await reader.readline())
+                reply = json.loads(await _read_reply(reader, writer))
             finally:
                 writer.close()
     except (OSError, ValueError, TimeoutError) as error:
@@ -50,6 +54,36 @@ async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
     if "error" in reply:
         raise error_from_name(str(reply["error"]), str(reply.get("message", "")))
     return reply
+
+
+async def _read_reply(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
+    """Raises TimeoutError once the agent has been idle or stopped for TIMEOUT_S."""
+    reading, after = asyncio.ensure_future(reader.readline()), _peer_stat(writer)
+    try:
+        while not (await asyncio.wait({reading}, timeout=TIMEOUT_S))[0]:
+            before, after = after, _peer_stat(writer)
+            if before is None or after is None:
+                raise TimeoutError
+            if "R" not in (before.state, after.state) and before.cpu_ticks == after.cpu_ticks:
+                raise TimeoutError
+        return reading.result()
+    finally:
+        reading.cancel()
+
+
+def peer_credentials(connection: socket.socket) -> tuple[int, int]:
+    """The peer's pid and uid, as recorded by the kernel at connect time."""
+    size = struct.calcsize("3i")
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
+    pid, user, _ = struct.unpack("3i", credentials)
+    return pid, user
+
+
+def _peer_stat(writer: asyncio.StreamWriter) -> ProcessStat | None:
+    try:
+        return process_stat(peer_credentials(writer.get_extra_info("socket"))[0])
+    except (OSError, AttributeError):  # Only Linux has the socket option.
+        return None
 
 
 async def register(socket: str, group: str, member: str) -> str:

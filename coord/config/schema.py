@@ -133,6 +133,12 @@ class Timing:
     assumed: Latencies = Latencies()
     """Wrong assumptions can cause needless failovers, but never two primaries."""
 
+    @property
+    def timeout_factor(self) -> float:
+        """Multiplies default timeouts. Hosts that need a long election timeout are slow at
+        everything else too."""
+        return max(1.0, self.election_max_ms / 1000)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Storage:

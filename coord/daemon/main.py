@@ -224,7 +224,7 @@ async def _serve(
             node.reload()
         # Report readiness before joining Raft, which may have to wait for the other nodes.
         manager.notify(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
-        pinging = loop.create_task(_ping_watchdog(manager, config.timing.election_max_ms))
+        pinging = loop.create_task(_ping_watchdog(manager, config.timing.timeout_factor))
         reporting = loop.create_task(report_status(manager, node.coordinator, config.cluster.name))
         await asyncio.wait({stopping, node.failure}, return_when=asyncio.FIRST_COMPLETED)
         reporting.cancel()
@@ -241,11 +241,11 @@ async def _serve(
     return 0
 
 
-async def _ping_watchdog(manager: ServiceManager, election_max_ms: int) -> None:
+async def _ping_watchdog(manager: ServiceManager, factor: float) -> None:
     """Shows systemd that the event loop is running, so that it restarts a node that hangs.
     The timeout grows with an election timeout above a second, which slow machines need."""
-    if manager.watchdog_s is not None and election_max_ms > 1000:
-        timeout_s = 2 * manager.watchdog_s * election_max_ms / 1000
+    if manager.watchdog_s is not None and factor > 1:
+        timeout_s = 2 * manager.watchdog_s * factor
         manager.notify(WATCHDOG_USEC=str(round(timeout_s * 1e6)))
     while manager.watchdog_s is not None:
         manager.notify(WATCHDOG="1")

@@ -359,6 +359,7 @@ def _create_coordinator(
         rng=rng,
         initial_roster=peers.initial_roster,
         build_report=_create_reporter(config, peers, clock, disk, links),
+        timeout_factor=config.timing.timeout_factor,
     )
     return coordinator, replica, engine
 

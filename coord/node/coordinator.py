@@ -115,6 +115,7 @@ class Coordinator:
         rng: RandomSource,
         initial_roster: Callable[[], Roster],
         build_report: Callable[[], peer_pb2.NodeReport],
+        timeout_factor: float = 1,
     ) -> None:
         """`initial_roster` returns the cluster configuration to use until the state has one.
         `build_report` returns this node's report, without the fields that come from the engine."""
@@ -145,6 +146,7 @@ class Coordinator:
             send_report=lambda: self._send_report(self._others),
         )
         self.apply_monitor = ApplyMonitor()
+        self.timeout_factor = timeout_factor
         self.draining = False
         self.waiting_for: tuple[NodeName, ...] = ()
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}

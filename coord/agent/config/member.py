@@ -15,6 +15,7 @@ from typing import Any, Final
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
 from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run, VirtualIp
+from coord.agent.timeouts import DefaultMs
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
@@ -78,7 +79,7 @@ def read_member(
     program = _read_program(sections.table("process"), command, default, is_database=bool(kind))
     checks = _read_checks(sections, directory)
     if database is not None and all(check.name != kind for check in checks):
-        check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=3000, by_driver=True)
+        check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=DefaultMs(3000), by_driver=True)
         checks = (*checks, check)
     hooks = _read_hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:
@@ -206,7 +207,9 @@ def _read_program(
         run=table.choice("run", Run.ALWAYS),
         stop_signal=number,
         stop_timeout_ms=table.duration("stop_timeout", default.stop_timeout_ms),
-        start_timeout_ms=table.duration("start_timeout", default.start_timeout_ms, least_ms=100),
+        start_timeout_ms=table.duration(
+            "start_timeout", DefaultMs(default.start_timeout_ms), least_ms=100
+        ),
         restarts=table.integer("restarts", 3, most=1000),
         within_ms=table.duration("within", 60_000, least_ms=1000),
     )
@@ -260,7 +263,7 @@ def _read_check(table: Table, directory: Path) -> Check:
         kind=kind,
         target=target,
         interval_ms=table.duration("interval", 1000, least_ms=10),
-        timeout_ms=table.duration("timeout", 1000, least_ms=10),
+        timeout_ms=table.duration("timeout", DefaultMs(1000), least_ms=10),
         rise=table.integer("rise", 1, least=1, most=1000),
         fall=table.integer("fall", 3, least=1, most=1000),
         status=table.integer("status", 0, most=599) if kind == CheckKind.HTTP else 0,
@@ -294,7 +297,7 @@ def _read_hooks(table: Table) -> Hooks:
         on_promote=table.command("on_promote"),
         on_demote=table.command("on_demote"),
         on_standby=table.command("on_standby"),
-        timeout_ms=table.duration("timeout", 10_000, least_ms=10),
+        timeout_ms=table.duration("timeout", DefaultMs(10_000), least_ms=10),
     )
     for name in ("on_promote", "on_demote", "on_standby"):
         argv = getattr(hooks, name)

@@ -14,6 +14,7 @@ from coord.agent.drivers.leaving import LeavingStandby
 from coord.agent.drivers.lineage import LineageRecord
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
+from coord.agent.timeouts import scaled
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client
@@ -185,11 +186,11 @@ class GroupRecord:
         nodes, last_error = self._nodes, "no node was tried"
         await nodes.load_credentials(TIMEOUT_MS)
         nodes.follow_nodes()
-        deadline_ms = self._clock.member_ms() + TIMEOUT_MS
+        deadline_ms = self._clock.member_ms() + round(scaled(TIMEOUT_MS))
         while (now := self._clock.member_ms()) < deadline_ms:
             endpoint, wait_ms = nodes.endpoints.pick(now)
             await asyncio.sleep(wait_ms / 1000)
-            timeout_s = nodes.attempt_timeout_s(TIMEOUT_MS / 1000, RPC_TIMEOUT_S)
+            timeout_s = nodes.attempt_timeout_s(scaled(TIMEOUT_MS) / 1000, scaled(RPC_TIMEOUT_S))
             try:
                 response = await nodes.call(
                     endpoint, MemberServiceStub, "Heirs", request, timeout_s, changing=changing

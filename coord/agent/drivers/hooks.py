@@ -7,6 +7,7 @@ from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import RoleContext
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Hooks, Program
+from coord.agent.timeouts import effective_ms
 from coord.errors import Unavailable
 from coord.tls.openssl import https_context
 
@@ -39,9 +40,9 @@ class HookDriver:
         return self._program.command
 
     async def change_role(self, change: RoleChange, context: RoleContext) -> None:
-        hook = self._hooks[change]
+        hook, timeout_ms = self._hooks[change], effective_ms(self._timeout_ms)
         try:
-            async with asyncio.timeout(self._timeout_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 if "://" in hook[0]:
                     failure = await _post(hook[0], context)
                 else:
@@ -50,7 +51,7 @@ class HookDriver:
                     )
                     failure = "" if result.succeeded else result.text
         except TimeoutError:
-            failure = f"did not finish within {self._timeout_ms} ms and was killed"
+            failure = f"did not finish within {timeout_ms} ms and was killed"
         if failure:
             raise Unavailable(f"{' '.join(hook)}: {failure}")
 

@@ -19,6 +19,7 @@ from coord.agent.drivers.lineage import (
 )
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.settings import Identity
+from coord.agent.timeouts import scaled
 from coord.core.replication import UNCOMPARED
 from coord.errors import Conflict, CoordError
 from coord.interfaces import Clock, MemberMs
@@ -236,7 +237,7 @@ class LineageTracker:
         """
         history, term, now = None, group_state.record.term, self._clock.member_ms()
         try:
-            async with asyncio.timeout(PEER_TIMEOUT_S):
+            async with asyncio.timeout(scaled(PEER_TIMEOUT_S)):
                 history = await self._read_peer(self.addresses[member])
         except (CoordError, TimeoutError) as error:
             log.debug("%s did not report its position: %s", member, error)

@@ -11,13 +11,17 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import About, Check, CheckKind
+from coord.agent.timeouts import effective_ms, scaled
 from coord.net.addresses import split_address
+from coord.system.clock import process_cpu_s
 from coord.system.process import process_stat
 from coord.tls.openssl import https_context
 
 PROMPT_FIRST_S, PROMPT_GROWTH, PROMPT_LAST_S = 0.01, 1.1, 0.05
 """The interval while a check's first result is awaited, so that the configured interval does not
 delay a start. It grows with each attempt."""
+PROMPT_REST = 4
+"""It is at least this many times the CPU time of an attempt, which competes with the program."""
 BODY_MAX = 1 << 20
 """An HTTP check reads this much of a response."""
 
@@ -74,19 +78,23 @@ class Checks:
         ]
 
     async def _repeat(self, check: Check) -> None:
-        prompt_s = PROMPT_FIRST_S
+        prompt_s, last_cost_s = PROMPT_FIRST_S, 0.0
         while True:
+            began_s, timeout_ms = process_cpu_s(), effective_ms(check.timeout_ms)
             try:
-                async with asyncio.timeout(check.timeout_ms / 1000):
+                async with asyncio.timeout(timeout_ms / 1000):
                     failure = await self._run_once(check)
             except TimeoutError:
-                failure = f"no answer within {check.timeout_ms} ms"
+                failure = f"no answer within {timeout_ms} ms"
             except Exception as error:
                 failure = str(error) or type(error).__name__
             self._on_result(check.name, not failure, failure)
             interval_s = check.interval_ms / 1000
             if self._awaited(check.name):
-                interval_s = min(interval_s, prompt_s)
+                cost_s = process_cpu_s() - began_s
+                # A single attempt may have imported a library.
+                rest_s, last_cost_s = PROMPT_REST * min(cost_s, last_cost_s), cost_s
+                interval_s = min(interval_s, max(scaled(prompt_s), rest_s))
                 prompt_s = min(prompt_s * PROMPT_GROWTH, PROMPT_LAST_S)
             await asyncio.sleep(interval_s)
 
@@ -106,7 +114,7 @@ class Checks:
             case CheckKind.COMMAND:
                 result = await self._processes.call(check.target, {})
             case CheckKind.PING:
-                seconds = str(math.ceil(check.timeout_ms / 1000))
+                seconds = str(math.ceil(effective_ms(check.timeout_ms) / 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
                 result = await self._processes.call((*_WITHOUT_OUTPUT, *ping), {})
         return "" if result.succeeded else result.text

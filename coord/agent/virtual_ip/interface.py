@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from coord.agent.settings import VirtualIp
+from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -249,10 +250,10 @@ async def run(program: str, *arguments: str) -> str:
     except OSError as error:
         raise Unavailable(f"{command}: {error.strerror}") from None
     try:
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(scaled(TIMEOUT_S)):
             output, errors = await process.communicate()
     except TimeoutError:
-        raise Unavailable(f"{command}: did not finish within {TIMEOUT_S} s") from None
+        raise Unavailable(f"{command}: did not finish within {scaled(TIMEOUT_S):g} s") from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):

@@ -15,6 +15,7 @@ from coord.agent.actions import Apply, Grant
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import VirtualIp
 from coord.agent.supervisor import Supervisor
+from coord.agent.timeouts import effective_ms, scaled
 from coord.agent.virtual_ip import interface as host
 from coord.agent.virtual_ip.announce import announce
 from coord.agent.virtual_ip.interface import Interface
@@ -103,8 +104,10 @@ class AddressKeeper:
                 if grant is None:
                     self._apply(supervisor.addresses_removed(self._now()))
             self._apply(supervisor.addresses_checked(self._now(), grant, fault))
+            # Each round starts processes, and extends the addresses by about a lease.
+            interval_s = max(INTERVAL_S, min(scaled(INTERVAL_S), supervisor.lease_ms / 3000))
             with suppress(TimeoutError):
-                async with asyncio.timeout(INTERVAL_S):
+                async with asyncio.timeout(interval_s):
                     await self._changed.wait()
 
     async def _reconcile(self, grant: Grant | None) -> str:
@@ -204,14 +207,15 @@ class AddressKeeper:
     async def _run_hook(self, hook: Command, *, demoting: bool) -> str:
         """Returns why it failed, or an empty string."""
         log.info("running %s", shlex.join(hook))
+        timeout_ms = effective_ms(self._plan.hooks.timeout_ms)
         spared = demoting and not self._supervisor.keeps_grant
         try:
-            async with asyncio.timeout(self._plan.hooks.timeout_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 result = await self._processes.call(
                     hook, self._environment(demoting), spared=spared
                 )
         except TimeoutError:
-            return f"did not finish within {self._plan.hooks.timeout_ms} ms and was killed"
+            return f"did not finish within {timeout_ms} ms and was killed"
         return "" if result.succeeded else result.text
 
 

@@ -20,6 +20,7 @@ TIMEOUT_MS = 300_000
 """For each wait. It is as long as a database may take to start."""
 CALL_TIMEOUT_MS = 10_000
 POLL_S = 0.25
+POLL_MAX_S = 2.0
 NOTICE_S = 10.0
 """A wait is explained at this interval."""
 ELECTION_S = 3.0
@@ -35,12 +36,12 @@ class NotHealthy(CoordError):
 
 
 class HealthGate:
-    def __init__(self, settings: CliSettings, election_max_ms: int = 0) -> None:
-        self.slowness = max(1, election_max_ms / 1000)
-        """The factor for waits that take longer on hosts that need a long election timeout."""
+    def __init__(self, settings: CliSettings, timeout_factor: float = 1) -> None:
+        self.timeout_factor = timeout_factor
+        """See `config.Timing`."""
         self._settings = settings
         self._client: ClusterClient | None = None
-        self.timeout_s = (settings.timeout or TIMEOUT_MS) / 1000
+        self.timeout_s = (settings.timeout or TIMEOUT_MS * timeout_factor) / 1000
         self.status: Status | None = None
         """The last current response. None: the last attempt got none, because of `why_unknown`."""
         self.why_unknown = ""
@@ -51,7 +52,7 @@ class HealthGate:
 
     def begin(self, members: Iterable[MemberName]) -> None:
         """Adds what works now, of the nodes, of these members and of their groups."""
-        deadline_s = monotonic_s() + ELECTION_S * self.slowness
+        deadline_s = monotonic_s() + ELECTION_S * self.timeout_factor
         while self.look() is None:
             if monotonic_s() >= deadline_s:
                 return
@@ -79,7 +80,7 @@ class HealthGate:
         return self.status
 
     def client(self) -> ClusterClient:
-        timeout_ms = round(CALL_TIMEOUT_MS * self.slowness)
+        timeout_ms = round(CALL_TIMEOUT_MS * self.timeout_factor)
         self._client = self._client or create_client(self._settings, timeout_ms=timeout_ms)
         return self._client
 
@@ -99,8 +100,10 @@ class HealthGate:
         """Returns once there has been no problem for `hold_s`. `also` yields further problems, or
         empty strings. Raises NotHealthy at the timeout, or earlier if `hopeless` says so."""
         since_s = told_s = monotonic_s()
+        hold_s *= self.timeout_factor
         deadline_s = since_s + (timeout_s or self.timeout_s)
         while True:
+            began_s = monotonic_s()
             problems = [*self._problems(), *also()] if self.look() else [self.why_unknown]
             now_s, problem = monotonic_s(), "; ".join(filter(None, problems))
             if problem:
@@ -112,7 +115,8 @@ class HealthGate:
                     told_s = now_s
             elif now_s - since_s >= hold_s:
                 return
-            sleep(POLL_S)
+            # The questions compete for CPU with what is being waited for.
+            sleep(max(POLL_S, min(2 * (monotonic_s() - began_s), POLL_MAX_S * self.timeout_factor)))
 
     def cluster_is_down(self) -> bool:
         """Whether a majority of the nodes answer, and none of them has a leader."""

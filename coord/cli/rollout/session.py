@@ -61,7 +61,7 @@ def deploy_hosts(
                         changes = _plan_hosts(
                             surveys, [], config.cluster.id, hosts, package, wheels
                         )
-        gate = stack.enter_context(closing(HealthGate(settings, load(path).timing.election_max_ms)))
+        gate = stack.enter_context(closing(HealthGate(settings, load(path).timing.timeout_factor)))
         steps = [step for host in changes for step in host.plan.steps]
         new = sum(s.unit.kind == "node" and not s.running for s in steps) == len(config.nodes)
         if not new:

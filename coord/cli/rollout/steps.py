@@ -358,7 +358,9 @@ class Rollout:
         return steps
 
     def _await_successors(self, groups: set[str]) -> None:
-        timeout_s = min(SUCCESSOR_S * self._gate.slowness, max(SUCCESSOR_S, self._gate.timeout_s))
+        timeout_s = min(
+            SUCCESSOR_S * self._gate.timeout_factor, max(SUCCESSOR_S, self._gate.timeout_s)
+        )
         with suppress(NotHealthy):  # A group's settings may rule out a successor.
             self._gate.wait(lambda: map(self._why_no_successor, groups), timeout_s=timeout_s)
 

@@ -17,6 +17,7 @@ from coord.client.transport.tls_files import TlsFiles
 
 REPLY_BYTES_MAX = 1 << 30
 """A backup holds the whole state."""
+TIMEOUT_OPTIONS = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms", *PATIENT_CONNECT)
 PROBE_METHOD = "/coord.api.v1.AdminService/GetStatus"
 
 
@@ -27,7 +28,11 @@ class Unreachable(Exception):
 class CliChannels:
     """One channel per endpoint, opened on first use."""
 
-    def __init__(self, endpoints: Sequence[str], files: TlsFiles | None = None) -> None:
+    def __init__(
+        self, endpoints: Sequence[str], files: TlsFiles | None = None, timeout_factor: float = 1
+    ) -> None:
+        """`timeout_factor`: see `config.Timing`."""
+        self.timeout_factor = timeout_factor
         self.endpoints = tuple(endpoints)
         self.files = files
         self._credentials = files.credentials() if files else None
@@ -37,6 +42,8 @@ class CliChannels:
             **PATIENT_CONNECT,
             "grpc.max_receive_message_length": REPLY_BYTES_MAX,
         }
+        for key in TIMEOUT_OPTIONS:
+            self._options[key] = round(int(self._options[key]) * timeout_factor)
 
     async def connect_all(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
         """Yield every endpoint once, fastest first. Close the generator (`aclosing`) after use."""
@@ -66,9 +73,9 @@ class CliChannels:
             self._channels.clear()
 
     async def _connect(self, endpoint: str) -> tuple[str, grpc.aio.Channel | Unreachable]:
-        channel = self.channel(endpoint)
+        channel, timeout_s = self.channel(endpoint), CONNECT_TIMEOUT_S * self.timeout_factor
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 while True:
                     state = channel.get_state(try_to_connect=True)
                     if state is grpc.ChannelConnectivity.READY:
@@ -77,7 +84,7 @@ class CliChannels:
                         return endpoint, Unreachable(await self._diagnose(channel))
                     await channel.wait_for_state_change(state)
         except TimeoutError:
-            return endpoint, Unreachable(f"no answer within {CONNECT_TIMEOUT_S:.0f} s")
+            return endpoint, Unreachable(f"no answer within {timeout_s:.0f} s")
 
     async def _diagnose(self, channel: grpc.aio.Channel) -> str:
         """Return why a channel failed to connect.

@@ -138,7 +138,7 @@ class ClusterClient:
 
     def timeout_s(self, default_timeout_ms: int = DEFAULT_TIMEOUT_MS) -> float:
         """Return the value of --timeout, or else the default, in seconds."""
-        return (self._timeout_ms or default_timeout_ms) / 1000
+        return (self._timeout_ms or default_timeout_ms * self.channels.timeout_factor) / 1000
 
     def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         return self._runner.run(coroutine)

@@ -49,7 +49,7 @@ def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> Cl
         if problem := files.find_problem():
             click.echo(f"warning: the TLS files will not work: {problem}", err=True)
     return ClusterClient(
-        CliChannels(endpoints, files),
+        CliChannels(endpoints, files, config.timing.timeout_factor if config else 1),
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
         expected=expected_cluster(settings.cluster),

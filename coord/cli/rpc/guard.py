@@ -36,7 +36,8 @@ class ClusterGuard:
         binding, problem = self._binding, self._binding.problem
 
         async def ask(endpoint: str) -> Answer:
-            channel, wait_s = self._channels.channel(endpoint), min(timeout_s / 2, TIMEOUT_S)
+            channel = self._channels.channel(endpoint)
+            wait_s = min(timeout_s / 2, TIMEOUT_S * self._channels.timeout_factor)
             return await ask_node(channel, self._credentials, self.identity, wait_s)
 
         self._answers = await survey(self._channels.endpoints, ask, binding)

@@ -171,7 +171,8 @@ def open_channel(
     # gRPC shares one connection between channels with equal options.
     connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
     defaults = [proxy_option(), ("coord.connection", connection)]
-    patience = {} if credentials is None else PATIENT_CONNECT
+    least = {} if credentials is None else PATIENT_CONNECT
+    patience = {key: max(int(ms), int(options.get(key, 0))) for key, ms in least.items()}
     arguments = list({**dict(defaults), **options, **patience}.items())
     with prompt_events():
         if credentials is None:

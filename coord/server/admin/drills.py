@@ -213,7 +213,8 @@ class Drills:
         else:
             objective_ms = group.spec.objective_ms
             new = next((move.new for move in transition.moves if move.new), "")
-            limit_ms = max(timeout_ms, objective_ms or START_MS)
+            start_ms = round(START_MS * self._coordinator.timeout_factor)
+            limit_ms = max(timeout_ms, objective_ms or start_ms)
             delay_ms = await self._wait_until_started(transition, limit_ms)
             drill.delay.CopyFrom(duration_to_proto(delay_ms))
             drill.passed = not objective_ms or delay_ms <= objective_ms

@@ -38,8 +38,9 @@ async def run_switchover(
     index (0 for a dry run, which does not wait)."""
     view = coordinator.leader_view()
     allowance_ms = move_allowance_ms(view.state.groups.get(group))
-    timeout_ms = timeout_ms or SWITCHOVER_MS + allowance_ms
-    catch_up_ms = max(min(timeout_ms, SWITCHOVER_MS), timeout_ms - allowance_ms) // 2
+    default_ms = round(SWITCHOVER_MS * coordinator.timeout_factor)
+    timeout_ms = timeout_ms or default_ms + allowance_ms
+    catch_up_ms = max(min(timeout_ms, default_ms), timeout_ms - allowance_ms) // 2
     plan = partial(requests.switchover, reason=reason, actor=actor, request_id=request_id)
     if dry_run:
         if request_id not in view.state.requests:

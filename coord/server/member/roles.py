@@ -24,7 +24,8 @@ LISTED_SLOTS_MAX: Final = 16
 
 
 class RoleEncoder:
-    def __init__(self, coordinator: Coordinator) -> None:
+    def __init__(self, coordinator: Coordinator, timeout_factor: float = 1) -> None:
+        self._timeout_factor = timeout_factor
         self._coordinator = coordinator
         self._indexes: dict[GroupName, _OwnerIndex] = {}
 
@@ -41,6 +42,8 @@ class RoleEncoder:
 
     def _encode_slots(self, session: Session) -> member_pb2.Roles:
         message = member_pb2.Roles()
+        if self._timeout_factor > 1:
+            message.timeout_factor = self._timeout_factor
         slots = self._get_index(session.group)
         if slots is not None:
             add, group_slots = message.owned.add, slots.group.slots

@@ -92,7 +92,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._heartbeat_ms = heartbeat_ms
         self._waiting_max = waiting_max
         self._acks = acks or AckLatency(coordinator, clock)
-        self._roles = RoleEncoder(coordinator)
+        self._roles = RoleEncoder(coordinator, coordinator.timeout_factor)
         self._write_queue = WriteQueue()
         self._load = self._acks.load
         self._registry = StreamRegistry(coordinator)

@@ -135,10 +135,11 @@ class Dispatcher:
         return serve
 
     def _timeout_ms(self, method: str, request: Any) -> int:
+        timeout_ms = round(TIMEOUT_MS * self._coordinator.timeout_factor)
         if method not in MOVES:
-            return TIMEOUT_MS
+            return timeout_ms
         group = self._coordinator.state.groups.get(request.group)
-        return TIMEOUT_MS + MOVES[method] * move_allowance_ms(group)
+        return timeout_ms + MOVES[method] * move_allowance_ms(group)
 
     async def dispatch(self, method: str, request: Message, call: AdminCall) -> bytes:
         """The serialized response. Raises CoordError."""
@@ -146,7 +147,8 @@ class Dispatcher:
         if method not in LEADER_METHODS or self._coordinator.leading or too_new:
             return await self._run_locally(method, request, call)
         allows_stale = method in STALE_READ_METHODS
-        wait_ms = min(call.timeout_ms // 2, LEADER_TIMEOUT_MS) if allows_stale else call.timeout_ms
+        leader_ms = round(LEADER_TIMEOUT_MS * self._coordinator.timeout_factor)
+        wait_ms = min(call.timeout_ms // 2, leader_ms) if allows_stale else call.timeout_ms
         try:
             async with asyncio.timeout(wait_ms / 1000):
                 return await self._run_or_share(self._forward_to_leader, method, request, call)

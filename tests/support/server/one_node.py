@@ -89,6 +89,7 @@ class OneNode:
         self.cluster_clock.update([self.name])
         self.state = State(settings=Settings(cluster_id="c-1", cluster_name="test"))
         self.leading = True
+        self.timeout_factor = 1
         self.draining = False
         self.apply_monitor = ApplyMonitor()
         self.quorum = True

@@ -15,6 +15,7 @@ from pymysql.cursors import DictCursor
 from coord.agent.drivers.client_sessions import AGENT_NAME
 from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.passwords import Passwords
+from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
 
@@ -176,8 +177,8 @@ class Connections:
             **where,
             user=self._settings.role,
             password=password.encode(),  # PyMySQL would encode it as Latin-1.
-            connect_timeout=CONNECT_TIMEOUT_S,
-            read_timeout=timeout_s,
+            connect_timeout=scaled(CONNECT_TIMEOUT_S),
+            read_timeout=timeout_s and scaled(timeout_s),
             autocommit=True,
             program_name=AGENT_NAME,
             cursorclass=DictCursor,

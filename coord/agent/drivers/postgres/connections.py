@@ -18,6 +18,7 @@ from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.login import LoginError, log_in
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.timeouts import scaled
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
 
@@ -80,7 +81,7 @@ class Connector:
             "port": port,
             "user": self.role(address),
             "password": self.passwords(address).of(address),
-            "connect_timeout": str(CONNECT_S),
+            "connect_timeout": str(round(scaled(CONNECT_S))),
             **dict(self._settings.tls),
             "sslmode": overrides.get("sslmode") or self._fixed_mode(address) or offered,
             **overrides,
@@ -123,7 +124,7 @@ class Connector:
         for password in passwords.to_try(address):
             conninfo = self.conninfo(address, **values, password=password)
             try:
-                connection = await log_in(conninfo, CONNECT_S)
+                connection = await log_in(conninfo, scaled(CONNECT_S))
             except psycopg.Error as error:
                 errors.append(error)
                 if not (isinstance(error, LoginError) and error.used_password):

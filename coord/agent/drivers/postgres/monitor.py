@@ -12,6 +12,7 @@ from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.settings import Identity
+from coord.agent.timeouts import scaled
 from coord.core.replication import Replication
 from coord.errors import CoordError
 from coord.interfaces import Clock
@@ -72,7 +73,7 @@ async def _run(name: str, job: Callable[[], Awaitable[float | None]]) -> None:
     while True:
         delay = None
         try:
-            async with asyncio.timeout(CYCLE_TIMEOUT_S):
+            async with asyncio.timeout(scaled(CYCLE_TIMEOUT_S)):
                 delay = await job()
             failures = 0
         except (CoordError, OSError) as error:

@@ -11,6 +11,7 @@ from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -65,7 +66,7 @@ async def check_replication_role(settings: Postgres) -> list[Finding]:
     if not role:
         return []
     try:
-        async with asyncio.timeout(CHECK_TIMEOUT_S):
+        async with asyncio.timeout(scaled(CHECK_TIMEOUT_S)):
             ((standby, superuser),) = await connector.query(connector.local, EXISTING, role)
     except (Unavailable, TimeoutError):
         return []

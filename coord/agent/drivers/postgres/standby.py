@@ -19,6 +19,7 @@ from coord.agent.drivers.postgres.state import CONFLICTS, ServerState, read_fina
 from coord.agent.drivers.postgres.timeline import restores
 from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.timeouts import scaled
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
 from coord.interfaces import NodeMs
@@ -315,7 +316,7 @@ class StandbyMonitor(Monitor):
             remote.close()
             remote.address = address
         try:
-            async with asyncio.timeout(PRIMARY_TIMEOUT_S):
+            async with asyncio.timeout(scaled(PRIMARY_TIMEOUT_S)):
                 state = await read_state(remote)
                 sender = await remote.query(SENDER, slot_of(self._context.identity.id))
         except (CoordError, TimeoutError) as error:

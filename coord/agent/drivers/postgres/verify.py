@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict
 from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.timeouts import scaled
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
 
@@ -131,7 +132,7 @@ class SettingsReader:
         """Like `primary_mismatch`, but gives the server time to read the files that had this
         `fingerprint`. Raises Unavailable if they have changed: a mismatch then proves nothing."""
         for delay in RELOAD_DELAYS_S:
-            await asyncio.sleep(delay)
+            await asyncio.sleep(scaled(delay))
             mismatch = (await self.read()).primary_mismatch(
                 self._server.settings.synchronous_mode, members
             )

@@ -13,6 +13,7 @@ from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_identifier
 from coord.agent.drivers.storage import files
+from coord.agent.timeouts import scaled
 from coord.errors import CoordError
 
 log = logging.getLogger("coord.agent")
@@ -70,7 +71,7 @@ class Collector:
 
     async def _ask(self, session: SqlSession, timelines: Timelines) -> list[str] | None:
         try:
-            async with asyncio.timeout(PEER_TIMEOUT_S):
+            async with asyncio.timeout(scaled(PEER_TIMEOUT_S)):
                 if await read_identifier(session) != self._store.path.name:
                     return []
                 names = await reading.read_copies(session)

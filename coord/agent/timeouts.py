@@ -1,0 +1,30 @@
+"""Lengthens the agent's own timeouts, and the defaults of agent.toml, in a cluster of slow hosts.
+
+The nodes report `Timing.timeout_factor`. All members of an agent belong to one cluster, so the
+process has one factor. No lease and no kill deadline depends on it.
+"""
+
+import logging
+
+log = logging.getLogger("coord.agent")
+
+_factor = 1.0
+
+
+class DefaultMs(int):
+    """A timeout that agent.toml does not set."""
+
+
+def set_factor(factor: float) -> None:
+    global _factor
+    if factor != _factor:
+        log.info("default timeouts are multiplied by %g, because of the nodes' timing", factor)
+        _factor = factor
+
+
+def scaled(duration: float) -> float:
+    return duration * _factor
+
+
+def effective_ms(setting_ms: int) -> int:
+    return round(scaled(setting_ms)) if isinstance(setting_ms, DefaultMs) else setting_ms
