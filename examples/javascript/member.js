@@ -9,10 +9,11 @@ const { randomUUID } = require('node:crypto')
 const { hostname } = require('node:os')
 const { setTimeout: sleep } = require('node:timers/promises')
 const grpc = require('@grpc/grpc-js')
-const { now, hostClock, SLOWEST_RATE } = require('./clock')
+const { now, missed, setDeadline, hostClock, hostClockFails, SLOWEST_RATE } = require('./clock')
 const { Streams } = require('./streams')
 
 const STEP_MS = 20
+const PAUSE_MS = 100 // After a pause of the machine from this length on, the lease is renewed at once.
 const OPEN_MS = 2000 // How long a node may take to answer Open. It doubles, up to OPEN_MAX_MS.
 const OPEN_MAX_MS = 30000
 const REOPEN_MS = 1000
@@ -64,8 +65,8 @@ class Member {
    * @param {string} [options.cluster] the only cluster to join, as ID or ID/UID
    * @param {grpc.ChannelCredentials} [options.credentials] for TLS
    * @param {string} [options.token] from `coordctl token`
-   * @param {(error: Error) => void} [options.onError] a stream, joining or onPromote failed; it is
-   *   retried
+   * @param {(error: Error) => void} [options.onError] a stream, joining, onPromote or the host
+   *   clock failed; it is retried
    */
   constructor (group, name, options) {
     if (!options.endpoints?.length) throw new TypeError('options.endpoints must list the nodes as host:port')
@@ -97,6 +98,7 @@ class Member {
     this.stopping = null // Set until the work has stopped.
     this.releaseTimeout = 10000 // Until a node reports the group's setting.
     this.failure = { until: 0, why: '' }
+    this.clock = { missed: missed(), fails: false } // As of the last step.
 
     const credentials = options.credentials || grpc.credentials.createInsecure()
     this.streams = new Streams(group, { ...options, credentials }, {
@@ -136,12 +138,14 @@ class Member {
       if (!await until(hasLeft, CLOSE_MS)) this.streams.drop()
     }
     clearInterval(this.timer)
+    setDeadline(this, null)
     this.streams.close()
   }
 
   // ---- what is due ----
 
   _step () {
+    this._followClock()
     this._checkLease()
     if (this.stopping) this._checkStop()
     else if (this.leaving && this.session && !this.term) this._endSession('leaving', { close: true })
@@ -158,6 +162,16 @@ class Member {
     } else if (!this.stopping && this.streams.all.length) { // Rule 9.
       this._sendClose()
       this._sendOpen()
+    }
+  }
+
+  _followClock () {
+    const before = this.clock
+    setDeadline(this, this.session?.deadline ?? 0)
+    this.clock = { missed: missed(), fails: hostClockFails() }
+    if (this.session && this.clock.missed - before.missed >= PAUSE_MS) this.session.heartbeatAt = 0
+    if (this.clock.fails && !before.fails) {
+      this.onError(new Error('the host clock keeps failing, so a pause of the VM goes unnoticed; repair the RTC'))
     }
   }
 
@@ -382,6 +396,7 @@ class Member {
 
 function exit (why) {
   console.error(`exiting, so that no second primary runs: ${why}`)
+  if (hostClockFails()) process.kill(process.pid, 'SIGKILL') // An exit waits for the RTC's thread.
   process.exit(1)
 }
 

@@ -1,6 +1,7 @@
 """The JavaScript example, which uses grpc-js and tracks its own lease."""
 
 import asyncio
+import os
 import re
 import shutil
 import signal
@@ -166,16 +167,20 @@ async def test_a_javascript_member_serves_when_its_start_has_succeeded(
 
 TERM = 2**60 + 1
 OLD, NEW = b"o" * 16, b"n" * 16
-SCRIPTED = """
+RTC = "/sys/class/rtc/rtc0/since_epoch"
+FAKE_CLOCK = """
 const fs = require('node:fs')
 const read = fs.readFileSync
-let paused = 0 // Seconds that only the clock in MISSED_BY has counted. SIGHUP adds 5 minutes.
-process.on('SIGHUP', () => { paused += 300 })
 const steps = process.env.MISSED_BY?.includes('rtc') ? 1 : 100
-fs.readFileSync = (path, ...rest) => path === process.env.MISSED_BY
-  ? String(Math.floor(process.uptime() * steps) / steps + paused)
-  : read(path, ...rest)
-
+fs.readFileSync = (path, ...rest) => {
+  if (path !== process.env.MISSED_BY) return read(path, ...rest)
+  const file = `${__dirname}/paused`
+  const paused = fs.existsSync(file) ? Number(read(file, 'latin1')) : 0
+  return String(Math.floor(process.uptime() * steps) / steps + paused)
+}
+"""
+"""Every thread loads it. The file `paused` has the seconds that only MISSED_BY has counted."""
+SCRIPTED = """
 const { Member } = require('./member')
 const member = new Member('payments', 'a', {
   ...require('./environment'),
@@ -198,13 +203,14 @@ process.on('SIGTERM', () => {
 def scripted(tmp_path, example):
     program = example / "scripted.js"
     program.write_text(SCRIPTED)
+    (tmp_path / "fake.js").write_text(FAKE_CLOCK)
 
     @asynccontextmanager
     async def run(nodes=1, prepare=lambda nodes: None, **variables):
         async with ScriptedNodes(nodes) as nodes:
             prepare(nodes.all)
             process = await spawn(
-                *(NODE, str(program)),
+                *(NODE, "--require", str(tmp_path / "fake.js"), str(program)),
                 log=tmp_path / "member.log",
                 pipe=True,
                 endpoints=[node.endpoint for node in nodes.all],
@@ -380,13 +386,30 @@ async def test_work_that_does_not_stop_ends_with_the_process(scripted, tmp_path)
         assert "release_timeout" in (tmp_path / "member.log").read_text()
 
 
-@pytest.mark.parametrize("clock", ["/proc/uptime", "/sys/class/rtc/rtc0/since_epoch"])
-async def test_time_that_only_another_clock_has_counted_ends_the_lease(scripted, clock):
+@pytest.mark.parametrize("clock", ["/proc/uptime", RTC])
+async def test_time_that_only_another_clock_has_counted_ends_the_lease(scripted, tmp_path, clock):
     """The uptime begins with the process, as in a container that has its own."""
     async with scripted(MISSED_BY=clock) as (nodes, member):
         await promote(nodes, member)
-        member.send_signal(signal.SIGHUP)
+        (tmp_path / "paused").write_text("300")
         assert await wait_for_output(member, "the lease expired") == TERM
+
+
+async def test_a_pause_that_leaves_time_on_the_lease_renews_it(scripted, tmp_path):
+    async with scripted(MISSED_BY=RTC) as (nodes, member):
+        await promote(nodes, member, heartbeat_ms=200_000)
+        while not (await nodes.next("beats"))[1].beats[0].taken:
+            pass
+        (tmp_path / "paused").write_text("2")
+        assert (await nodes.next("beats"))[1].beats[0].taken
+
+
+async def test_a_host_clock_that_hangs_is_reported_and_costs_no_role(scripted, tmp_path):
+    async with scripted(MISSED_BY=RTC) as (nodes, member):
+        await promote(nodes, member)
+        os.mkfifo(tmp_path / "paused")
+        await asyncio.wait_for(member.stdout.readuntil(b"the host clock keeps failing"), 30)
+        assert (await settled(nodes)).taken
 
 
 @pytest.mark.parametrize("count", [1, 5])
