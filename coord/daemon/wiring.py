@@ -35,6 +35,7 @@ from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
+from coord.node.threads import DiskHangs
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.grpcio_limits import warn_about_missing_limits
@@ -107,7 +108,7 @@ async def start_node(
     )
     async with AsyncExitStack() as stack:
         disk = SystemDisk(config.data_dir(name))
-        stack.callback(disk.close)
+        stack.push(lambda kind, _error, _traceback: None if kind is DiskHangs else disk.close())
         check_quarantine(disk)
         identity = _open_identity(config, node_config.name, disk, rng)
         disk.keep_reserve()

@@ -43,7 +43,7 @@ from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
-from coord.node.threads import run_in_thread
+from coord.node.threads import run_in_thread, stop_threads
 from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
 from coord.system import start_thread_pool, trim_memory
@@ -612,9 +612,8 @@ class Coordinator:
                         await asyncio.sleep(0.02)
 
     def close(self) -> None:
-        """Stops the threads. Call it after `run` has ended."""
+        """Stops the threads. Call it after `run` has ended. Raises DiskHangs."""
         self._forwarder.close()
         for task in self._saving:
             task.cancel()
-        self._journal_thread.shutdown(wait=True)
-        self._snapshot_thread.shutdown(wait=True)
+        stop_threads(self._journal_thread, self._snapshot_thread)
