@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.compat import TimingReportAliases, accept_old_keywords, add_aliases
-from coord.config.schema import Config, Latencies
+from coord.config.schema import Config, Latencies, Timing
 from coord.core.ids import GroupName
 from coord.core.leases import (
     PPM,
@@ -26,16 +26,21 @@ from coord.core.spec import GroupSpec
 from coord.errors import ConfigError, Finding
 
 # Copies of constants in `engine` and `node`. A test keeps them equal.
-APPEND_PERIOD_MAX_MS: Final = 50
+APPEND_PERIOD_MS: Final = 50
 WINDOW_SHARE, WINDOW_MIN_MS, WINDOW_MAX_MS = 40, 5, 100
 
+LONGEST_APPEND_PERIOD_MS: Final = 150
+"""Below the default election timeout, which some nodes still have while the timing is changed."""
 DRIFT_MIN_PPM: Final = 1000
 """NTP makes a clock run up to 500 ppm fast or slow; two clocks differ by twice that."""
 
 
-def append_period_ms(election_min_ms: int) -> int:
-    """Interval between an idle leader's heartbeats: at least four per election timeout."""
-    return min(APPEND_PERIOD_MAX_MS, election_min_ms // 4)
+def append_period_ms(timing: Timing) -> int:
+    """Interval between an idle leader's heartbeats: at least four per election timeout. They are
+    much of a slow node's load, so a long timeout makes them rarer."""
+    assumed, election_ms = timing.assumed, timing.election_min_ms
+    spare_ms = election_ms - assumed.busy_ms - assumed.fsync_ms - assumed.round_trip_ms
+    return min(max(APPEND_PERIOD_MS, spare_ms // 10), LONGEST_APPEND_PERIOD_MS, election_ms // 4)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,7 +153,7 @@ def _node_constraints(config: Config, latencies: Latencies) -> list[Constraint]:
     """The constraints on the nodes' own timing, which apply to every lease."""
     timing = config.timing
     shortest, longest = timing.election_min_ms, timing.election_max_ms
-    period_ms = append_period_ms(shortest)
+    period_ms = append_period_ms(timing)
     step_ms = stall_step_ms(expiry_wait_ms(timing.lease_default_ms, timing.max_clock_drift_ppm))
     slow_ms = period_ms + latencies.busy_ms + latencies.fsync_ms + latencies.round_trip_ms
     return [

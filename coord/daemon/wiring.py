@@ -336,7 +336,7 @@ def _create_coordinator(
         settings=EngineSettings(
             election_min_ms=config.timing.election_min_ms,
             election_max_ms=config.timing.election_max_ms,
-            append_period_ms=append_period_ms(config.timing.election_min_ms),
+            append_period_ms=append_period_ms(config.timing),
             fsync=config.storage.fsync,
         ),
     )

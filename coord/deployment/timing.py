@@ -11,7 +11,7 @@ from coord.config.durations import format_duration
 from coord.config.lease_advice import advised_lease_ms
 from coord.config.load import parse, read_text
 from coord.config.schema import Config, Latencies, Timing
-from coord.config.timing import APPEND_PERIOD_MAX_MS, analyze_timing
+from coord.config.timing import APPEND_PERIOD_MS, analyze_timing
 from coord.deployment.ssh import Connection
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
@@ -93,7 +93,7 @@ def propose(path: Path, measured: Latencies) -> Proposal | None:
 def _suitable_timing(config: Config, measured: Latencies) -> Timing:
     """It has room for twice the measured delays, because the hosts were idle."""
     commit_ms = measured.fsync_ms + measured.round_trip_ms
-    silence_ms = APPEND_PERIOD_MAX_MS + 2 * (measured.busy_ms + commit_ms)
+    silence_ms = APPEND_PERIOD_MS + 2 * (measured.busy_ms + commit_ms)
     election_ms = ceil(silence_ms / ELECTION_STEP_MS) * ELECTION_STEP_MS
     timing = replace(
         config.timing,

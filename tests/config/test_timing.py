@@ -32,7 +32,7 @@ def find_constraint(name: str, lines: tuple[Constraint, ...]) -> Constraint:
 
 def test_the_constants_match_those_of_the_nodes() -> None:
     engine = EngineSettings()
-    assert engine.append_period_ms == timing.append_period_ms(engine.election_min_ms)
+    assert engine.append_period_ms == timing.append_period_ms(Timing())
     assert SAMPLE.timing.election_min_ms == engine.election_min_ms
     assert SAMPLE.timing.election_max_ms == engine.election_max_ms
     assert heartbeats.WINDOW_SHARE == timing.WINDOW_SHARE
@@ -148,3 +148,14 @@ def test_a_very_short_lease_needs_low_assumed_latencies(load_config: Loader) -> 
 def test_distant_regions_need_longer_election_timeouts(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="round trip 150 = 250 ms must be < election_min"):
         load_config('[timing]\nassume_round_trip = "150ms"')
+
+
+@pytest.mark.parametrize(
+    ("election_ms", "fsync_ms", "period_ms"),
+    [(100, 5, 25), (1050, 5, 100), (9000, 5, 150), (1050, 900, 50)],
+)
+def test_the_leaders_heartbeats_use_only_spare_time(election_ms, fsync_ms, period_ms):
+    assumed = Latencies(busy_ms=40, fsync_ms=fsync_ms, round_trip_ms=5)
+    assert (
+        timing.append_period_ms(Timing(election_min_ms=election_ms, assumed=assumed)) == period_ms
+    )
