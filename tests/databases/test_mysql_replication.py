@@ -4,7 +4,7 @@ import os
 import shutil
 import signal
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 
 import pymysql
@@ -288,3 +288,25 @@ def test_commits_end_when_a_standby_reconnects_that_has_not_acknowledged_them(ma
             one.result()
     wait_for(lambda: b.count() == 2)
     assert counter(a, "Rpl_semi_sync_source_no_tx") == 0
+
+
+@pytest.mark.databases(matrix=["mariadb", "mysql"])
+def test_a_switchover_waits_for_a_standby_that_has_stalled(make_cluster):
+    cluster = make_cluster(synchronous="on", lease="60s")
+    a, b = cluster.hosts[:2]
+    cluster.bootstrap(a, b)
+    wait_for(lambda: b.status()["sync"] == "sync")
+    agent, server = a.status()["agent"], b.status()["pid"]
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            os.kill(server, signal.SIGSTOP)
+            a.insert()  # Returns when the agent has given up on the standby.
+            os.kill(agent, signal.SIGSTOP)
+            os.kill(server, signal.SIGCONT)
+            switchover = pool.submit(cluster.coordctl, "--timeout", "90s", "switchover", "orders")
+            assert not wait([switchover], timeout=8).done, switchover.result().stderr
+        finally:
+            for pid in (agent, server):
+                os.kill(pid, signal.SIGCONT)
+        assert switchover.result().returncode == 0, switchover.result().stderr
+    assert (cluster.primary(), b.count()) == (b, 1)

@@ -137,6 +137,8 @@ class StandbyMonitor:
         return Replication(
             state=state,
             sync=SyncMode.SYNC if waited_for else SyncMode.ASYNC,
+            # After a stall, the primary lists it again as soon as it has caught up.
+            can_sync=streaming and own.ack_active,
             lag=self._lag,
             lag_ms=self._lag_ms,
             detail=detail,
