@@ -10,14 +10,13 @@ from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     NEW_CONNECTION,
     OPTIONS,
-    PATIENT_CONNECT,
     open_channel,
+    with_longer_timeouts,
 )
 from coord.client.transport.tls_files import TlsFiles
 
 REPLY_BYTES_MAX = 1 << 30
 """A backup holds the whole state."""
-TIMEOUT_OPTIONS = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms", *PATIENT_CONNECT)
 PROBE_METHOD = "/coord.api.v1.AdminService/GetStatus"
 
 
@@ -38,12 +37,9 @@ class CliChannels:
         self._credentials = files.credentials() if files else None
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._options = {
-            **OPTIONS,
-            **PATIENT_CONNECT,
+            **with_longer_timeouts(OPTIONS, timeout_factor),
             "grpc.max_receive_message_length": REPLY_BYTES_MAX,
         }
-        for key in TIMEOUT_OPTIONS:
-            self._options[key] = round(int(self._options[key]) * timeout_factor)
 
     async def connect_all(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
         """Yield every endpoint once, fastest first. Close the generator (`aclosing`) after use."""

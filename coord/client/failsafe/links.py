@@ -16,7 +16,7 @@ from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
-from coord.client.transport.channel import OPTIONS, open_channel
+from coord.client.transport.channel import OPTIONS, open_channel, with_longer_timeouts
 from coord.errors import Unavailable
 from coord.grpc_events import stop_server
 from coord.interfaces import RandomSource
@@ -42,6 +42,8 @@ SERVER_OPTIONS: Final = {
     "grpc.http2.max_ping_strikes": 0,
     "grpc.http2.bdp_probe": 0,
 }
+LONG_LEASE_MS: Final = 10_000
+"""Above this, a link's timeouts grow with the lease. A dead link is still replaced in time."""
 CHANNEL_OPTIONS: Final = dict(OPTIONS) | {
     "grpc.keepalive_time_ms": 1000,
     "grpc.keepalive_permit_without_calls": 0,
@@ -181,7 +183,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             closing.add_done_callback(self._closing.discard)
 
     async def ask(self, peer: Peer, request: failsafe_pb2.PromiseRequest, timeout_ms: int) -> None:
-        stub = failsafe_pb2_grpc.FailsafeServiceStub(self._channel(peer.listener))
+        stub = failsafe_pb2_grpc.FailsafeServiceStub(self._channel(peer.listener, timeout_ms))
         try:
             await stub.Promise(request, timeout=timeout_ms / 1000)
         except grpc.aio.AioRpcError as error:
@@ -211,15 +213,16 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
         return failsafe_pb2.PromiseResponse()
 
-    def _channel(self, listener: FailsafeListener) -> grpc.aio.Channel:
+    def _channel(self, listener: FailsafeListener, timeout_ms: int) -> grpc.aio.Channel:
         if listener not in self._channels:
             if not (trusted := _to_pem(listener.certificate)):
                 raise Unavailable("it has registered an invalid certificate")
             credentials = grpc.ssl_channel_credentials(
                 trusted, self._key, _to_pem(self._certificate)
             )
+            options = with_longer_timeouts(CHANNEL_OPTIONS, max(1, timeout_ms / LONG_LEASE_MS))
             self._channels[listener] = open_channel(
-                f"dns:///{listener.address}", credentials, CHANNEL_OPTIONS
+                f"dns:///{listener.address}", credentials, options
             )
         return self._channels[listener]
 

@@ -164,6 +164,13 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
     return endpoint
 
 
+def with_longer_timeouts(options: Options, factor: float) -> Options:
+    """For a slow peer: multiplies the timeouts for connecting and for pings."""
+    patient = {**options, **PATIENT_CONNECT}
+    keys = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms", *PATIENT_CONNECT)
+    return patient | {key: min(round(int(patient[key]) * factor), 2**31 - 1) for key in keys}
+
+
 def open_channel(
     endpoint: str, credentials: grpc.ChannelCredentials | None, options: Options
 ) -> grpc.aio.Channel:
