@@ -47,6 +47,8 @@ class FollowerProgress:
     """False: the follower runs a release that needs every entry in one message."""
     prefers_log_to: int = 0
     """The index of a snapshot that is known to be no shortcut for this follower."""
+    deferred_bytes: int = 0
+    """Of the entries that were held back in a series. They do not count as bulk data."""
     _in_flight: deque[Sent] = field(default_factory=deque)
     _in_flight_bytes: int = 0
     _parts: deque[Sent] = field(default_factory=lambda: deque(maxlen=2 * IN_FLIGHT_MESSAGES))

@@ -22,10 +22,11 @@ from coord.engine.interface import (
 from coord.engine.raft import validation
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.core import RaftCore
+from coord.engine.raft.deferral import BATCH_MAX, Deferral
 from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import UNKNOWN, Membership
 from coord.engine.raft.progress import FollowerProgress
-from coord.engine.raft.sending import Sender
+from coord.engine.raft.sending import SMALL_BYTES, Sender
 from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.snapshot_transfer import EntryReceiver, OutgoingSnapshot, SnapshotReceiver
 from coord.engine.settings import EngineSettings
@@ -34,7 +35,7 @@ from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, CoordError
 from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import peek_roster
+from coord.wire.commands import is_renewal, peek_roster
 
 REPLIES = ("append_reply", "vote_reply")
 OFFER_AFTER_S = 0.02
@@ -69,6 +70,7 @@ class Replicator:
         )
         self.expects_proposal = False
         """See `Engine.step`."""
+        self.deferral = Deferral(membership, settings)
         self.transferee: NodeName | None = None
         self._transfer_deadline_s = 0.0
         self._receiver = SnapshotReceiver()
@@ -82,7 +84,7 @@ class Replicator:
 
     def attach_core(self, core: RaftCore) -> None:
         """Completes construction. The core is created second, because it refers to this object."""
-        self.core = self.elections.core = self.sender.core = core
+        self.core = self.elections.core = self.sender.core = self.deferral.core = core
         self._sync_members(Roster())
         self._start_index = LogIndex(0 if self.journal.abstaining else self.journal.last_index)
 
@@ -114,6 +116,8 @@ class Replicator:
             if self.core.is_leader() and self.core.is_connected(peer):
                 self.sender.send(peer, self.progress[peer], heartbeat=False)
         self._replied.clear()
+        if led and self.core.committed:
+            self.deferral.on_commit()
         self.sender.end_step()
         self._offer_to_resume(now_s)
         self.ready.committed, self.core.committed = self.core.committed, []
@@ -128,6 +132,8 @@ class Replicator:
                     continue
                 index = LogIndex(self.core.append(command))
                 self.sender.on_append()
+                if roster is not None or len(command) >= SMALL_BYTES or is_renewal(command, 0):
+                    self.deferral.awaited_index = index
                 self.ready.placed.append((number, index, self.core.term()))
                 self.ready.appended.append((index, self.core.term()))
                 if roster is not None:
@@ -205,10 +211,32 @@ class Replicator:
                 )
 
     def send_to_followers(self) -> None:
+        in_series = self.expects_proposal and 0 < len(self.ready.placed) <= BATCH_MAX
+        self.deferral.choose(self._clock.engine_s(), in_series=in_series)
         for peer in self.membership.others:
-            if self.core.is_connected(peer):
+            if peer in self.deferral.peers and self._lacks_only_new(peer):
+                self.sender.defer(self.progress[peer])
+            elif self.core.is_connected(peer):
                 self.sender.send(peer, self.progress[peer], heartbeat=True)
         self._replied.clear()
+
+    def _lacks_only_new(self, peer: NodeName) -> bool:
+        """Apart from deferred entries. A follower that is catching up is never left out."""
+        is_deferred = self.progress[peer].deferred_bytes > 0
+        return is_deferred or self.core.next_index(peer) == self.ready.placed[0][1]
+
+    def take_deferred(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
+        """For a leader whose sync is slow: any follower may have to take over."""
+        if not self.deferral.peers:
+            return []
+        self.send_to_followers()
+        messages, self.ready.outbox = self.ready.outbox, []
+        return messages
+
+    def _has_unsent(self, peer: NodeName) -> bool:
+        if self.progress[peer].deferred_bytes:
+            return False
+        return self.core.next_index(peer) <= self.journal.last_index
 
     def oldest_needed(self, index: int) -> int:
         """The oldest entry that a follower which is catching up needs, at most `index`."""
@@ -347,7 +375,7 @@ class Replicator:
             sent = progress.take_part(reply.sequence) or sent
         if sent is not None:
             self.sender.on_reply(peer, progress, sent, reply)
-        if self.core.next_index(peer) <= self.journal.last_index or self.sender.sends_ahead:
+        if self._has_unsent(peer) or self.sender.sends_ahead:
             self._replied[peer] = None
 
     # ---- heartbeat fast path ----
@@ -410,7 +438,7 @@ class Replicator:
             and progress is not None
             and self.transferee is None
             and not self.sender.sends_ahead
-            and core.next_index(peer) > self.journal.last_index
+            and not self._has_unsent(peer)
             and self.membership.accepts_reply(peer, message.since)
         )
 

@@ -108,6 +108,10 @@ class Sender:
         if _is_urgent(stored):
             self._urgent_bytes += len(stored)
 
+    def defer(self, progress: FollowerProgress) -> None:
+        """The follower gets this step's entries with the next `send`."""
+        progress.deferred_bytes += self._urgent_bytes
+
     def end_step(self) -> None:
         self._urgent_bytes = 0
         if self._transfers:
@@ -120,6 +124,7 @@ class Sender:
         """Sends what the follower lacks, as far as the limits allow. With `heartbeat`, it gets at
         least one message."""
         before = progress.sequence
+        urgent, progress.deferred_bytes = self._urgent_bytes + progress.deferred_bytes, 0
         if progress.last_contact_s > self._clock.engine_s():  # See `expect_silence`.
             self.core.set_last_response(peer, progress.last_contact_s)
         if transfer := self._snapshot_for(peer, progress):
@@ -128,7 +133,7 @@ class Sender:
             if heartbeat and progress.sequence == before:
                 self._send_chunk(peer, progress, transfer, 0)
             return
-        self._send_entries(peer, progress)
+        self._send_entries(peer, progress, urgent)
         in_parts = progress.large_entry or self._ahead_for(peer, progress)
         while in_parts and progress.may_send(in_parts):
             self._send_part(peer, progress, in_parts, progress.window.piece)
@@ -162,8 +167,8 @@ class Sender:
 
     # ---- entries ----
 
-    def _send_entries(self, peer: NodeName, progress: FollowerProgress) -> None:
-        journal, window, urgent = self._journal, progress.window, self._urgent_bytes
+    def _send_entries(self, peer: NodeName, progress: FollowerProgress, urgent: int) -> None:
+        journal, window = self._journal, progress.window
         next_index, first, last = (
             self.core.next_index(peer),
             journal.first_index,

@@ -317,6 +317,8 @@ class Stepper(ABC):
 
     def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
         self._health.poll()
+        if self._leadership.is_leader and (deferred := self._replicator.take_deferred()):
+            return [(peer, self._add_grade(message)) for peer, message in deferred]
         successor = self._hand_over() if self._leadership.is_leader else None
         last = (self._leadership.raft_term, self._journal.last_index)
         if successor is None or self._handover.peers[successor].acked != last:

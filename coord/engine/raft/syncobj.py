@@ -300,6 +300,12 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__newAppendEntriesTime = _now_s() + self.conf.appendEntriesPeriod
         self._sent_commit = self.__raftCommitIndex
         self._replicator.send_to_followers()
+        if self._replicator.deferral.peers:
+            self._send_after_wait()
+
+    def _send_after_wait(self) -> None:
+        latest_s = _now_s() + self.conf.appendEntriesPeriod / COMMIT_WAIT_SHARE
+        self.__newAppendEntriesTime = min(self.__newAppendEntriesTime, latest_s)
 
     def __applyLogEntries(self) -> bool:  # noqa: N802
         """Collects committed entries instead of running callbacks (D8). True: the followers must be
@@ -319,8 +325,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         if not self._replicator.expects_proposal:
             return True
         self._sent_commit = self.__raftCommitIndex
-        latest_s = _now_s() + self.conf.appendEntriesPeriod / COMMIT_WAIT_SHARE
-        self.__newAppendEntriesTime = min(self.__newAppendEntriesTime, latest_s)
+        if self._replicator.deferral.peers and _now_s() < self.__newAppendEntriesTime:
+            self.__newAppendEntriesTime = inf  # That was the time allowed for this commit.
+        self._send_after_wait()
         return False
 
     def __deleteEntriesFrom(self, index: int) -> None:  # noqa: N802
