@@ -90,6 +90,19 @@ def describe_load_error(error: ssl.SSLError) -> str:
 def handshake(client: ssl.SSLContext, server: ssl.SSLContext) -> float:
     """Connects the two without checking names, and returns the server's CPU time. Raises
     ssl.SSLError as either side would."""
+    return _connect(client, server)[1]
+
+
+def verify_client(ca: bytes, cert: bytes, key: bytes) -> dict[str, Any]:
+    """The fields of a client's certificate, as `getpeercert` has them. Raises ssl.SSLError unless a
+    server that trusts `ca` accepts it."""
+    client = create_context(server=False, cert=cert, key=key)
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    server = create_context(server=True, ca=ca, cert=cert, key=key)
+    return _connect(client, server)[0].getpeercert() or {}
+
+
+def _connect(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, float]:
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client_side = client.wrap_bio(to_client, to_server)
     server_side = server.wrap_bio(to_server, to_client, server_side=True)
@@ -101,7 +114,7 @@ def handshake(client: ssl.SSLContext, server: ssl.SSLContext) -> float:
         with suppress(ssl.SSLWantReadError):
             server_side.do_handshake()
         server_s += thread_cpu_s() - started_s
-    return server_s
+    return server_side, server_s
 
 
 @contextmanager

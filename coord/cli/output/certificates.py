@@ -1,11 +1,15 @@
 """The expiry of certificates in `coordctl status`."""
 
+import ssl
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.output.render import wrap
 from coord.client.transport.tls_files import TlsFiles
+from coord.config.access import CLIENT_URI
 from coord.system import SystemClock
+from coord.tls import openssl, pem
 from coord.wire.certificates import NAMED_MAX, client_warnings, describe_client
 from coord.wire.conditions import assess_cluster
 
@@ -15,12 +19,9 @@ ISSUERS = {"ca": "the CA of ", "chain": "an intermediate of "}
 def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles | None) -> None:
     """Add what this command's own files depend on, unless the nodes list it. They learn of a
     certificate only some seconds after its first use, and never see the local copy of the CA."""
-    if files is None or files.cert is None:
+    if files is None or files.cert is None or files.key is None:
         return
-    # Imported here because `cryptography` is slow to load, and not needed without TLS.
-    from coord.config.cert_checks import client_expiry
-
-    name, ends_s = client_expiry(files.ca, files.cert)
+    name, ends_s = _read_expiry(files.ca, files.cert, files.key)
     listed = {
         (one.kind, one.expires.seconds) for one in response.client_certificates if one.name == name
     }
@@ -36,6 +37,25 @@ def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles 
     if warnings := client_warnings(own, SystemClock().wall_ms() / 1000):
         response.warnings.extend(warnings)
         response.condition = assess_cluster(response)
+
+
+def _read_expiry(ca: bytes, cert: bytes, key: bytes) -> tuple[str, dict[str, int]]:
+    """As `client_expiry`. That needs `cryptography`, which is slow to load. The ssl module is
+    enough for a valid certificate straight from the only CA."""
+    with suppress(ssl.SSLError, ValueError):
+        [authority], [own] = pem.certificates(ca), pem.certificates(cert)
+        fields = openssl.verify_client(ca, cert, key)
+        alternatives = fields.get("subjectAltName", ())
+        uris = [name for kind, name in alternatives if kind == "URI"]
+        names = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]
+        names += [name for kind, name in alternatives if kind == "DNS"]
+        names += [name for part in fields["subject"] for kind, name in part if kind == "commonName"]
+        if names and authority.period_s and own.der != authority.der:
+            end_s = ssl.cert_time_to_seconds(fields["notAfter"])
+            return names[0][:100], {"client": end_s, "ca": int(authority.period_s[1])}
+    from coord.config.cert_checks import client_expiry
+
+    return client_expiry(ca, cert)
 
 
 def format_certificates(

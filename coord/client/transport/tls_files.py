@@ -67,13 +67,10 @@ class TlsFiles:
     def find_problem(self) -> str:
         """As `why_unusable`, and also why a node would refuse the certificate whichever CAs it
         trusts. A node only closes the connection in that case."""
-        if (problem := self.why_unusable()) or self.cert is None:
+        if (problem := self.why_unusable()) or self.cert is None or self.key is None:
             return problem
-        client = openssl.create_context(server=False, cert=self.cert, key=self.key)
-        client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
-        server = openssl.create_context(server=True, ca=self.cert, cert=self.cert, key=self.key)
         try:
-            openssl.handshake(client, server)
+            openssl.verify_client(self.cert, self.cert, self.key)
         except ssl.SSLCertVerificationError as error:
             if error.verify_code == openssl.INVALID_PURPOSE:
                 return "the client certificate lacks the usage clientAuth; have it reissued with it"
