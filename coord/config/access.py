@@ -9,10 +9,10 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import Final
 
+from coord.tls.names import CLIENT_URI as CLIENT_URI
+
 WILDCARD: Final = "*"
 """The entry with this name applies to callers without their own entry, even anonymous ones."""
-CLIENT_URI: Final = "coord:client:"
-"""Prefix of a client's name in its certificate, so that it cannot be taken for a node's."""
 TOKEN_BYTES: Final = 32
 """Tokens are random and too long to guess, so a plain hash is enough to protect them."""
 

@@ -2,6 +2,10 @@
 
 import ipaddress
 from collections.abc import Iterable
+from typing import Final
+
+CLIENT_URI: Final = "coord:client:"
+"""Prefix of a client's name in its certificate, so that it cannot be taken for a node's."""
 
 
 def covers(cert_names: Iterable[str], host: str) -> bool:

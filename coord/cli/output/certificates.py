@@ -7,9 +7,9 @@ from contextlib import suppress
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.output.render import wrap
 from coord.client.transport.tls_files import TlsFiles
-from coord.config.access import CLIENT_URI
 from coord.system import SystemClock
 from coord.tls import openssl, pem
+from coord.tls.names import CLIENT_URI
 from coord.wire.certificates import NAMED_MAX, client_warnings, describe_client
 from coord.wire.conditions import assess_cluster
 
