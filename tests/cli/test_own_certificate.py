@@ -23,6 +23,7 @@ def test_the_name_and_the_dates_are_those_that_a_node_finds(tmp_path, monkeypatc
     else:
         ca = create_authority(tmp_path / "other")
     files, response = TlsFiles.read(ca, *pair), GetStatusResponse()
+    assert not files.find_problem()
     add_own_certificates(response, files)
     name, ends_s = client_expiry(files.ca, files.cert)
     assert {one.name for one in response.client_certificates} == {name}

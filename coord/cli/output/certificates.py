@@ -3,12 +3,13 @@
 import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from typing import Any
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.output.render import wrap
 from coord.client.transport.tls_files import TlsFiles
 from coord.system import SystemClock
-from coord.tls import openssl, pem
+from coord.tls import pem
 from coord.tls.names import CLIENT_URI
 from coord.wire.certificates import NAMED_MAX, client_warnings, describe_client
 from coord.wire.conditions import assess_cluster
@@ -19,9 +20,9 @@ ISSUERS = {"ca": "the CA of ", "chain": "an intermediate of "}
 def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles | None) -> None:
     """Add what this command's own files depend on, unless the nodes list it. They learn of a
     certificate only some seconds after its first use, and never see the local copy of the CA."""
-    if files is None or files.cert is None or files.key is None:
+    if files is None or files.cert is None:
         return
-    name, ends_s = _read_expiry(files.ca, files.cert, files.key)
+    name, ends_s = _read_expiry(files.ca, files.cert, files.verified)
     listed = {
         (one.kind, one.expires.seconds) for one in response.client_certificates if one.name == name
     }
@@ -39,12 +40,11 @@ def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles 
         response.condition = assess_cluster(response)
 
 
-def _read_expiry(ca: bytes, cert: bytes, key: bytes) -> tuple[str, dict[str, int]]:
-    """As `client_expiry`. That needs `cryptography`, which is slow to load. The ssl module is
+def _read_expiry(ca: bytes, cert: bytes, fields: dict[str, Any]) -> tuple[str, dict[str, int]]:
+    """As `client_expiry`. That needs `cryptography`, which is slow to load. Verified `fields` are
     enough for a valid certificate straight from the only CA."""
-    with suppress(ssl.SSLError, ValueError):
+    with suppress(KeyError, ValueError):
         [authority], [own] = pem.certificates(ca), pem.certificates(cert)
-        fields = openssl.verify_client(ca, cert, key)
         alternatives = fields.get("subjectAltName", ())
         uris = [name for kind, name in alternatives if kind == "URI"]
         names = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]

@@ -2,9 +2,10 @@
 
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import grpc
 
@@ -24,6 +25,8 @@ class TlsFiles:
     cert: bytes | None
     key: bytes | None = field(repr=False)
     format_problem: str = ""
+    verified: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
+    """The certificate's fields, once `find_problem` has verified it with `ca`."""
 
     @classmethod
     def read(cls, ca: str | Path, cert: str | Path | None, key: str | Path | None) -> Self:
@@ -67,6 +70,10 @@ class TlsFiles:
     def find_problem(self) -> str:
         """As `why_unusable`, and also why a node would refuse the certificate whichever CAs it
         trusts. A node only closes the connection in that case."""
+        if self.cert and self.key and not self.format_problem:
+            with suppress(ssl.SSLError):
+                self.verified.update(openssl.verify_client(self.ca, self.cert, self.key))
+                return ""
         if (problem := self.why_unusable()) or self.cert is None or self.key is None:
             return problem
         try:
