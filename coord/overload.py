@@ -5,7 +5,8 @@ A late loop with few members is not overloaded in this sense: fewer heartbeats w
 """
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import AsyncIterator, Hashable
+from contextlib import asynccontextmanager
 from math import exp, inf
 from typing import Final
 from weakref import WeakValueDictionary
@@ -18,8 +19,8 @@ PROBE_S: Final = 0.07
 LATE_S: Final = 0.025
 """A renewal takes about ten turns of the loop, and each then adds this much."""
 SMOOTHING_S: Final = 0.4
-RESPONSIVE_S: Final = 0.4
-"""A node that acknowledges nothing to many members for this long is not merely busy."""
+OWN_SHARE_MIN: Final = 0.05
+"""Of a loop's time. The handling of answers is about a fifth of all that its members do."""
 ADMIT_GAP_S: Final = 0.01
 ADMIT_GAP_MAX_S: Final = 1.0
 """Even an overloaded loop admits a member this often, because its group may have no other."""
@@ -36,9 +37,9 @@ class LoadMeter:
         """Whether the loop has had many streams lately."""
         self._late_s = 0.0
         """How late the loop runs a timer, as a moving average."""
-        self._heard_s: dict[str, float] = {}
-        """For members: when each endpoint last sent an acknowledgement, while it is `crowded`."""
-        self._turns = asyncio.Lock()
+        self.handled_s = self._own_share = 0.0
+        """Members add the time in which they handle messages."""
+        self._turns, self._connecting = asyncio.Lock(), asyncio.Lock()
 
     @staticmethod
     def of_members() -> "LoadMeter":
@@ -51,27 +52,30 @@ class LoadMeter:
         return self._late_s > LATE_S
 
     @property
+    def overloaded_by_members(self) -> bool:
+        """Otherwise the application makes the loop late, and fewer heartbeats would not help."""
+        return self.overloaded and self._own_share > OWN_SHARE_MIN
+
+    @property
     def busy(self) -> bool:
         """Whether it is nearly overloaded, or was so a moment ago."""
         return self.crowded and asyncio.get_running_loop().time() < self._busy_until_s
 
-    def count(self, stream: Hashable, endpoint: str = "") -> None:
-        """A heartbeat, or an acknowledgement from `endpoint`, has arrived on this stream."""
+    def count(self, stream: Hashable) -> None:
+        """A heartbeat or an acknowledgement has arrived on this stream."""
         now_s = asyncio.get_running_loop().time()
         if now_s > self._since_s + WINDOW_S:
             self._streams, self._since_s = set(), now_s
         self._streams.add(stream)
-        if len(self._streams) >= STREAMS_MIN:
-            self._crowded_until_s = now_s + 2 * WINDOW_S
-            if not self.crowded:
-                self._probe(now_s)
-        if self.crowded:
-            self._heard_s[endpoint] = now_s
+        # In overload, few streams may get a turn.
+        if len(self._streams) >= (STREAMS_MIN // 4 if self.overloaded else STREAMS_MIN):
+            self.keep_measuring()
 
-    def responsive_s(self, endpoint: str) -> float:
-        """How much longer that node counts as alive."""
-        until_s = self._heard_s.get(endpoint, -inf) + RESPONSIVE_S
-        return max(0.0, until_s - asyncio.get_running_loop().time())
+    def keep_measuring(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._crowded_until_s = now_s + 2 * WINDOW_S
+        if not self.crowded:
+            self._probe(now_s)
 
     async def admit(self) -> None:
         """Waits until there is room for one more member. Callers take turns, so that the load of
@@ -81,23 +85,36 @@ class LoadMeter:
         if self.crowded:
             async with self._turns:
                 end_s = loop.time() + ADMIT_GAP_MAX_S
-                self._crowded_until_s = end_s + WINDOW_S
+                self.keep_measuring()
                 await asyncio.sleep(ADMIT_GAP_S + 2 * self._late_s)
                 while self.overloaded and loop.time() < end_s:  # noqa: ASYNC110
                     await asyncio.sleep(PROBE_S)
 
+    @asynccontextmanager
+    async def connecting(self) -> AsyncIterator[None]:
+        """For a new member's handshakes, which cost as much as dozens of heartbeats. A busy loop
+        lets one member at a time make them."""
+        if self.busy or self._connecting.locked():
+            async with self._connecting:
+                if self.crowded:
+                    yield
+                    return
+        yield
+
     def _probe(self, due_s: float) -> None:
         loop = asyncio.get_running_loop()
         late_s = (now_s := loop.time()) - due_s
+        handled_s, self.handled_s = self.handled_s, 0
         self.crowded = due_s < self._crowded_until_s
         if self.crowded:
             weight = 1 - exp(-(PROBE_S + late_s) / SMOOTHING_S)
             self._late_s += weight * (min(late_s, 4 * LATE_S) - self._late_s)
+            self._own_share += weight * (min(1, handled_s / (PROBE_S + late_s)) - self._own_share)
             if self._late_s > LATE_S / 2:
                 self._busy_until_s = now_s + WINDOW_S
             loop.call_later(PROBE_S, self._probe, now_s + PROBE_S)
         else:
-            self._late_s, self._heard_s = 0.0, {}
+            self._late_s = 0.0
 
 
 _meters: WeakValueDictionary[int, LoadMeter] = WeakValueDictionary()

@@ -102,7 +102,7 @@ class Joiner:
                 break
             await asyncio.sleep(self._next_reopen_ms() / 1000)
         try:
-            await self._pool.identify(timeout_ms / 2000)
+            await self._identify(timeout_ms)
         except Conflict as error:  # Nodes refuse the streams until a later survey settles it.
             self._monitor.failed(error)
         if not self._leaving():
@@ -115,7 +115,7 @@ class Joiner:
         if self._has_session():
             self.has_joined = True
         else:
-            await self._pool.identify(timeout_ms / 2000)
+            await self._identify(timeout_ms)
             if self._leaving():
                 raise closed_error(f"{self._group}/{self._member}")
             self.request_session()
@@ -141,6 +141,11 @@ class Joiner:
                 raise closed_error(name)
             self._refusal = None
             self.request_session()
+
+    async def _identify(self, timeout_ms: int) -> None:
+        async with self._streams.load.connecting():
+            if not self._leaving():
+                await self._pool.identify(timeout_ms / 2000)
 
     async def _wait_for_session(self, timeout_ms: int) -> None:
         answered = await self._changes.until(

@@ -9,6 +9,13 @@ from coord.interfaces import MemberMs
 class Pace:
     def __init__(self) -> None:
         self.overloaded = False
+        self.takes_turns = False
+        """Its process orders the heartbeats of many members, which needs no guessing."""
+        self.awaits_turn = False
+        self.awaits_answer = False
+        """No answer has come since the last heartbeat. One to an earlier heartbeat counts, because
+        the last may have gone to a node that has failed."""
+        self.renewed_at = MemberMs(0)
         self.rests_until = MemberMs(0)
         """The member sends nothing before this. Its session usually expires meanwhile, and the next
         one waits until there is room for it."""
@@ -17,12 +24,14 @@ class Pace:
         self._answer_ms = 0
         """How long the last answer took, if that was in overload."""
 
-    def sent(self, now: MemberMs, *, oldest: bool) -> None:
+    def sent(self, now: MemberMs) -> None:
         self.rests_until = MemberMs(0)
-        if oldest:
-            self._sent_ms = now if self.overloaded else None
+        if not self.awaits_answer:
+            self.awaits_answer = True
+            self._sent_ms = now if self.overloaded and not self.takes_turns else None
 
-    def answered(self, now: MemberMs) -> None:
+    def answered(self, now: MemberMs, sent_ms: MemberMs) -> None:
+        self.awaits_answer, self.renewed_at = False, sent_ms
         self._answer_ms = 0 if self._sent_ms is None else now - self._sent_ms
         self._sent_ms = None
 
@@ -34,6 +43,8 @@ class Pace:
         Even the longest leaves time for an answer that is a little later than the last.
         """
         least_ms, most_ms = usable_ms * 5 // 12, usable_ms * 9 // 10 - self._answer_ms
+        if self.takes_turns:
+            return least_ms
         range_ms = usable_ms // 6 + 4 * max(0, self._answer_ms - usable_ms // 15)
         return max(least_ms, min(most_ms, least_ms + range_ms * sum(session[-1:]) // 255))
 
@@ -43,4 +54,5 @@ class Pace:
         if not self.overloaded or self._sent_ms is None or now < self._sent_ms + patience_ms:
             return False
         self.rests_until, self._sent_ms = now + 2 * lease_ms, None
+        self.awaits_answer = False
         return True

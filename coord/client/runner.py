@@ -130,7 +130,9 @@ class SessionRunner:
             on_error=lambda error: self._joiner.handle_error(error),
             on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
             lease=self._tracker.lease,
+            on_turn=lambda: self._run_actions(self._tracker.tick(self._now())),
         )
+        self._tracker.take_turn = self._streams.take_turn
         self.monitor = ConnectionMonitor(self._name, self._tracker, pool, lambda: self.leaving)
         self._background: list[asyncio.Task[None]] = []
         self._joiner: Joiner = Joiner(
@@ -321,7 +323,10 @@ class SessionRunner:
     def _explain_lost_lease(self, slot: int, term: int) -> None:
         """All slots are lost together, so only the first demotion leads to a report."""
         ended_ms, self._tracker.ran_out_at = self._tracker.ran_out_at, None
-        stall = ended_ms is not None and self._stalls.lease_ran_out(ended_ms)
+        if ended_ms is None:
+            return
+        many = self._streams.takes_turns and self._streams.overloaded
+        stall = self._stalls.lease_ran_out(ended_ms, one_of_many=many)
         if stall and not self._streams.overloaded:  # A report costs a call and two log entries.
             self.report_loss(slot, term, stall)
 
@@ -467,8 +472,12 @@ class SessionRunner:
     def _tick(self) -> None:
         self._tick_timer, now = None, self._now()
         self._tracker.wall_offset_ms = self._pool.clock.wall_ms() - int(now)
-        self._tracker.set_overloaded(self._streams.overloaded)
+        self._follow_load()
         self._run_actions(self._tracker.tick(now))
+
+    def _follow_load(self) -> None:
+        streams = self._streams
+        self._tracker.set_overloaded(streams.overloaded, takes_turns=streams.takes_turns)
 
     def _ready(self, grant: Grant) -> None:
         self.changes.notify()
@@ -494,7 +503,7 @@ class SessionRunner:
         match response.WhichOneof("kind"):
             case "acks":
                 self._registration.follow_cluster()
-                tracker.set_overloaded(self._streams.overloaded)
+                self._follow_load()
                 index = response.header.applied_index
                 for ack in response.acks.acks:
                     if ack.session_id == tracker.session:

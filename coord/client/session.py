@@ -29,7 +29,7 @@ States of a slot:
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from heapq import heappop, heappush
 from itertools import islice
@@ -270,6 +270,8 @@ class LeaseTracker:
         """The end of a lease with which terms were lost. For diagnosis; its reader resets it."""
         self.clock_lag_ms = 0
         """A grant waits this long: it may have arrived during a pause that has yet to show."""
+        self.take_turn: Callable[[int, int, bool], bool] = lambda left_ms, lease_ms, primary: True
+        """Whether a heartbeat that is due may be sent. If not, `tick` is called when it may."""
         self._promote_at: MemberMs | None = None
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
@@ -362,7 +364,7 @@ class LeaseTracker:
         times = []
         if self._sending:
             due = (
-                self._next_heartbeat_at(),
+                None if self._pace.awaits_turn else self._next_heartbeat_at(),
                 self._promise_ends_at,
                 self._promote_at,
                 self.failsafe.wake_at,
@@ -376,10 +378,11 @@ class LeaseTracker:
 
     # Events.
 
-    def set_overloaded(self, overloaded: bool) -> None:
+    def set_overloaded(self, overloaded: bool, *, takes_turns: bool = False) -> None:
         """Whether the node or this process cannot keep up. It takes effect with the next event. In
         failsafe mode it has none, because promises would cost more than the heartbeats."""
         self._pace.overloaded = overloaded and self.failsafe.view is None and not self.is_lock
+        self._pace.takes_turns = takes_turns
 
     def tick(self, now: MemberMs) -> list[Action]:
         """Handles the passing of time. May be called at any time; must be called at `wake_at`."""
@@ -433,7 +436,7 @@ class LeaseTracker:
                 if self._unconfirmed.get(slot) == term:
                     del self._unconfirmed[slot]
             self._acked_promotions = sent.promotions
-            self._pace.answered(now)
+            self._pace.answered(now, sent.at_ms)
             self._confirm_soon |= len(sent.taken) >= self._unconfirmed_max
             self._warned = self._warned and until - now <= self.lease_ms // 3
             if self._repeat_at is None:
@@ -549,7 +552,10 @@ class LeaseTracker:
             last = self._leaving and not self.stopping
             if stopping.released and self.session is not None and not last:
                 release = self._release(slot, term, stepping_down=stopping.stepping_down)
-                actions += release if now >= self._pace.rests_until else []
+                if self._pace.takes_turns and now >= self.authority.until_ms:
+                    self._repeat_at = now  # It goes with the next heartbeat.
+                elif now >= self._pace.rests_until:
+                    actions += release
             actions += self._after_work_stopped()
         return actions + self._due(now)
 
@@ -631,16 +637,28 @@ class LeaseTracker:
     def _next_heartbeat_at(self) -> MemberMs:
         if not (self._pace.overloaded and self._is_regular):
             return max(self._heartbeat_at, self._pace.rests_until)
-        if self._sent:
-            wait_ms = self.lease_ms  # The answer comes first.
+        since = self._pace.renewed_at
+        if self._pace.awaits_answer:
+            since, wait_ms = self._last_heartbeat_at, self.lease_ms
         elif self._offered or self.stopping:
             wait_ms = 0  # Starting and stopping need most of a lease.
         elif self._terms:
-            margin_ms = max((margin() for margin in self.failsafe.stop_margins), default=0)
-            wait_ms = self._pace.primary_interval_ms(self.session or b"", self.lease_ms - margin_ms)
+            usable_ms = self.lease_ms - self._stop_margin_ms()
+            wait_ms = self._pace.primary_interval_ms(self.session or b"", usable_ms)
         else:
-            wait_ms = self.lease_ms * 2 // 3
-        return max(self._heartbeat_at, self._pace.rests_until, self._last_heartbeat_at + wait_ms)
+            wait_ms = self.lease_ms * (3 if self._pace.takes_turns else 4) // 6
+        return max(self._heartbeat_at, self._pace.rests_until, since + wait_ms)
+
+    def _stop_margin_ms(self) -> int:
+        return max((margin() for margin in self.failsafe.stop_margins), default=0)
+
+    def _take_turn(self, now: MemberMs) -> bool:
+        if self.failsafe.view is not None or self.is_lock:
+            return True
+        margin_ms = self._stop_margin_ms() if self._terms else 0
+        left_ms = (self._deadline or self._opened_at + self.lease_ms) - now - margin_ms
+        works = bool(self._terms or self.stopping) and left_ms > 0
+        return self.take_turn(left_ms, self.lease_ms - margin_ms, works)
 
     def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
@@ -654,7 +672,9 @@ class LeaseTracker:
         stuck = self._stopping.is_overdue(now, self.release_timeout_ms)
         self._sending = self.session is not None and not self._closing and not stuck
         if self._sending:
-            if now >= self._next_heartbeat_at():
+            is_due = now >= self._next_heartbeat_at()
+            self._pace.awaits_turn = is_due and not self._take_turn(now)
+            if is_due and not self._pace.awaits_turn:
                 actions += self._send_heartbeat(now)
             if self.failsafe.view is not None:
                 actions += self._run_failsafe(now)
@@ -694,7 +714,8 @@ class LeaseTracker:
         if not self._candidates or self._leaving or self._deadline is None:
             return []
         # Work that starts on a lease at risk would most likely be stopped again.
-        if self._deadline - now <= self.lease_ms // 3:
+        queued = self._pace.overloaded and self._pace.takes_turns
+        if self._deadline - now <= self.lease_ms // (2 if queued else 3):
             return []
         if not self.failsafe.may_take_up():
             return []
@@ -757,7 +778,7 @@ class LeaseTracker:
             self._confirmed_at = now
         # Terms that are held back are reported as soon as the member can serve.
         self._confirm_soon = bool(self._unconfirmed) and not taken
-        self._pace.sent(now, oldest=not self._sent)
+        self._pace.sent(now)
         self._sent[self._sequence] = _SentHeartbeat(now, taken, self._promotions, self._index)
         if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]

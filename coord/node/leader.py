@@ -151,6 +151,9 @@ class Leader:
         self.phase = LeaderPhase.FOLLOWING
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
+        self.busy = False
+        """Whether any node can hardly keep up with its members."""
+        self._renewed_ms = 0
         self._output = LeaderOutput()
         self._probes: dict[Handle, Probe] = {}
         self._target_until_ms: dict[Handle, int] = {}
@@ -520,6 +523,7 @@ class Leader:
             opened_ms=self._opened_ms,
             wall_ms=self._clock.now_ms(),
             timeline=self._clock.timeline,
+            busy=self.busy,
         )
 
     def propose_due(self, state: State, now_ms: int) -> None:
@@ -548,7 +552,7 @@ class Leader:
             self._retry_ms = 0
         if self.phase is LeaderPhase.COMMITTING:
             self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
-        if self._batch and (now_ms >= self._batch_due_ms or self._leases.due()):
+        if self._batch and (now_ms >= self._batch_due_ms or self.planner.expired(self._leases)):
             self._propose_renewals(state, now_ms)
         if self.phase is not LeaderPhase.ACTIVE:
             return
@@ -558,7 +562,7 @@ class Leader:
             self._requests.extend(self._early_opens)
             self._early_opens.clear()
         # A request or an expiry may end an owner's session: log its last progress first.
-        if self._progress.pending and (self._requests or self._leases.due()):
+        if self._progress.pending and (self._requests or self.planner.expired(self._leases)):
             self._record_progress(state)
         self._checked_ms = self._leases.now_ms
         if not (self._requests or self._must_plan(state)):
@@ -574,7 +578,7 @@ class Leader:
     def _must_plan(self, state: State) -> bool:
         due_ms = self.planner.next_due_ms()
         is_due = due_ms is not None and due_ms <= self._leases.now_ms
-        return bool(is_due or state.quiet_ms or self._leases.due())
+        return bool(is_due or state.quiet_ms or self.planner.expired(self._leases))
 
     def _raise_level(self, state: State, now_ms: int) -> None:
         """Enables the newest rules that all nodes, voting or not, are known to support, and
@@ -605,6 +609,7 @@ class Leader:
 
     def _propose_renewals(self, state: State, now_ms: int) -> None:
         self._batch.urgency.on_sent(now_ms)
+        self._renewed_ms = now_ms
         renew = replace(self._batch.command(), progress=self._progress.take(state, self.reports))
         for part in _split_renewal(renew):
             if not self._propose(part):
@@ -676,7 +681,9 @@ class Leader:
                 self._batch.since_ms
             )  # No batching: members have already waited for the election.
         window = window_ms(self._leases.shortest_wait_ms())
-        return self._batch.urgency.limit(self._batch.since_ms + window)
+        due_ms = self._batch.urgency.limit(self._batch.since_ms + window)
+        # Busy nodes forward late, and each late batch would get an entry of its own.
+        return max(due_ms, self._renewed_ms + 4 * window // 3) if self.busy else due_ms
 
     def due_in_ms(self, now_ms: int) -> int | None:
         """Time until `propose_due` has work, without new input; None: it has none."""

@@ -100,3 +100,11 @@ def test_primaries_keep_their_roles_as_far_as_the_capacity_allows():
     assert keep_their_role(75, 50, told=False) == 0
     assert keep_their_role(75, 50, told=True) == 75
     assert keep_their_role(100, 50, told=True) >= 33
+
+
+def test_a_heartbeat_that_went_to_a_failed_node_does_not_hold_back_the_next():
+    tracker = overloaded(primary(0))
+    now, answered = next_heartbeat(tracker)
+    tracker.hedge(now + 500)
+    tracker.acked(now + 600, S1, answered)
+    assert next_heartbeat(tracker)[0] <= now + 1750

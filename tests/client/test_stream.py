@@ -66,6 +66,8 @@ class FakeStream:
 class Member:
     """Pool, clock, event loop and lease for one HedgedStreams. Its lease began at 0."""
 
+    is_asking = False
+
     def __init__(self, names, lease_ms=3000, failsafe=False, spares=0):
         self.endpoints = Endpoints(list(names), FixedRandom())
         self.clock = self

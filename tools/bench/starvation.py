@@ -36,18 +36,23 @@ def all_pids(cluster: LocalCluster, members: Members) -> list[int]:
 
 
 async def add_members(cluster: LocalCluster, members: Members, percent: int) -> int:
-    """Until they and the nodes steadily use this much of a core. Returns how much they use."""
+    """Until they and the nodes steadily use this much of a core. Returns how much they use.
+
+    It ends earlier if the system loses roles under the steady load.
+    """
     step = FIRST_MEMBERS
     while True:
         await members.add(step)
+        await members.settle()
         await members.reconnect()
+        lost = members.lost
         used = await _used_percent(all_pids(cluster, members))
         if used >= percent:  # It may have been a peak.
             used = min(used, await _used_percent(all_pids(cluster, members)))
         print_progress(f"{members.count} members: {used} % of a core")
-        if used >= percent:
+        if used >= percent or members.lost > lost:
             return used
-        step = round(members.count * max(STEP_MIN, 0.8 * (percent / max(used, 1) - 1)))
+        step = round(members.count * min(1.5, max(STEP_MIN, 0.8 * (percent / max(used, 1) - 1))))
 
 
 async def _used_percent(pids: Sequence[int]) -> int:

@@ -91,20 +91,20 @@ class Credentials:
     def forget_loop(self) -> None:
         self._loading = asyncio.Lock()
 
-    async def reload(self) -> None:
+    async def reload(self, shared_s: float = SHARED_READ_S) -> None:
         """Reads everything again. Keeps the previous version of whatever is unusable."""
         if not self._token_is_fixed:
             self._loaded_token = await self._try("token", self._read_token) or self._loaded_token
-        if self._tls is not None and not self._is_confirmed():
+        if self._tls is not None and not self._is_confirmed(shared_s):
             self._loaded_tls = await self._try("TLS files", self._read_tls) or self._loaded_tls
 
-    def _is_confirmed(self) -> bool:
+    def _is_confirmed(self, shared_s: float) -> bool:
         """Whether another client of this process has just read the files that this one has."""
         reader, tls, files, read_s = _last_read
         if reader == id(self):
             return False
         unchanged = self._loaded_tls is not None and self._loaded_tls.files == files
-        return tls == self._tls and unchanged and monotonic_s() - read_s < SHARED_READ_S
+        return tls == self._tls and unchanged and monotonic_s() - read_s < shared_s
 
     async def _try(self, what: str, read: Callable[[], Result]) -> Result | None:
         try:

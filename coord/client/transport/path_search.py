@@ -128,14 +128,13 @@ class PathSearch:
     def _overload_patience_ms(self, main: StreamPath, now: int) -> int:
         """If this process or the other nodes are overloaded, no path is faster. Then only a sign
         that this one is dead leads to an attempt."""
-        paths, pool = self._paths, self._pool
+        paths = self._paths
+        if paths.takes_turns:
+            search = paths.queue.needs_search(paths.sender, (now - main.sent_ms) / 1000)
+            return 0 if search or self.attempts else paths.lease_ms // OVERLOAD_SHARE
         if not (paths.load.overloaded or paths.most_nodes_busy):
             return 0
-        all_silent = not any(map(paths.load.responsive_s, pool.endpoints))
-        if paths.load.crowded and all_silent and pool.unanswered.any(pool.clock.engine_s()):
-            return paths.lease_ms // OVERLOAD_SHARE  # Another member is finding out.
-        usual_ms = max(path.sent_ms for path in paths.all()) + 2 * paths.answer_ms - now
-        return max(0, usual_ms, int(main.stream.responsive_s() * 1000))
+        return max(0, max(path.sent_ms for path in paths.all()) + 2 * paths.answer_ms - now)
 
     # Which path to try.
 
@@ -210,7 +209,9 @@ class PathSearch:
         return lease is None or lease.ends_ms - self._now() <= lease.length_ms // LAST_CHANCE_SHARE
 
     def _is_full(self, endpoint: str, *, new: bool = False) -> bool:
-        return self._pool.unanswered.is_full(endpoint, self._pool.clock.engine_s(), new=new)
+        few = self._paths.takes_turns and self._paths.queue.all_silent
+        now_s = self._pool.clock.engine_s()
+        return self._pool.unanswered.is_full(endpoint, now_s, new=new, few=few)
 
     def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()

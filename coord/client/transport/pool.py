@@ -26,10 +26,10 @@ from coord.client.transport.channel import (
     error_of,
     open_channel,
 )
-from coord.client.transport.credentials import Credentials
+from coord.client.transport.credentials import SHARED_READ_S, Credentials
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.endpoints import Endpoints
-from coord.client.transport.survey import Metadata, ask_node, survey
+from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
 from coord.errors import Conflict, CoordError, OutcomeUnknown, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.logqueue import sdk_logger
@@ -48,6 +48,8 @@ REFRESH_S = 10.0
 REFRESH_TIMEOUT_S = 2.0
 SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
+BUSY_SURVEY_S = 10.0
+"""The timeout of a survey after one that all nodes have received and none has answered."""
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
@@ -96,6 +98,7 @@ class ChannelPool:
         self._tasks: dict[object, asyncio.Task[None]] = {}
         self._reload_now, self._test_now = asyncio.Event(), asyncio.Event()
         self._reloaded = asyncio.Event()
+        self._survey_timeout_s = TIMEOUT_S
         self._list_received = False
         self._directory_version = 0
         self._logged_causes: dict[str, str] = {}
@@ -124,6 +127,12 @@ class ChannelPool:
                 raise error
             for endpoint in self.directory.unanswered:
                 self.endpoints.postpone(endpoint)
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether a survey is running, before whose end every node would refuse a call."""
+        task = self._tasks.get("survey")
+        return self.cluster.must_ask and task is not None and not task.done()
 
     async def call(
         self,
@@ -350,6 +359,9 @@ class ChannelPool:
         now, before, problem = self.clock.member_ms(), cluster.identity, cluster.problem
         self.directory.next_survey_ms = now + SURVEY_PAUSE_MS
         self.directory.unanswered = [name for name in self.endpoints if name not in answers]
+        # Busy nodes would otherwise get to each question just when it has been given up.
+        are_busy = not answers and all(map(self.is_connected, self.endpoints))
+        self._survey_timeout_s = BUSY_SURVEY_S if are_busy else TIMEOUT_S
         cluster.settle(answers, now)
         if not cluster.must_ask:  # Otherwise another survey follows.
             self._close_surveyed()
@@ -362,7 +374,7 @@ class ChannelPool:
         own, metadata = self.cluster.identity or self.cluster.expected, self._credentials.metadata
         if endpoint not in self._channels:
             self._surveyed.add(endpoint)
-        return await ask_node(self.channel(endpoint), metadata, own)
+        return await ask_node(self.channel(endpoint), metadata, own, self._survey_timeout_s)
 
     def _close_surveyed(self) -> None:
         """Of the connections that surveys have opened, keeps those that calls use or will use."""
@@ -378,8 +390,9 @@ class ChannelPool:
         while not self._abandoned:
             await asyncio.sleep(PAUSE_S)
             await _wait(self._reload_now, RELOAD_S)
+            shared_s = SHARED_READ_S if self._reload_now.is_set() else RELOAD_S / 4
             self._reload_now.clear()
-            await self._credentials.reload()
+            await self._credentials.reload(shared_s)
             self._reloaded.set()
             self._reloaded = asyncio.Event()
             if self._unaware_channels():

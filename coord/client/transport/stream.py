@@ -42,8 +42,8 @@ class SessionStream(Hashable, Protocol):
         """Queues the request. Never blocks."""
 
     def responsive_s(self) -> float:
-        """How much longer the node counts as alive because it has just replied to other members of
-        this event loop."""
+        """How much longer the node counts as alive because it has just replied to other members on
+        this stream."""
 
     def discard_connection(self) -> None:
         """Makes the next stream to this endpoint use a new connection. This one continues."""
@@ -128,7 +128,7 @@ class GrpcStream:
         return not self._unsent.empty()
 
     def responsive_s(self) -> float:
-        return self._load.responsive_s(self.endpoint)
+        return 0.0
 
     @property
     def connected(self) -> bool:
@@ -165,8 +165,10 @@ class GrpcStream:
                 elif receipt := header.receipt:
                     self._pool.cluster.keep_receipt(receipt)
                 if response.HasField("acks"):
-                    self._load.count(id(self), self.endpoint)
+                    self._load.count(id(self))
+                started_s = self._pool.clock.engine_s()
                 self._on_message(self, response)
+                self._load.handled_s += self._pool.clock.engine_s() - started_s
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
         except Unavailable as foreign:

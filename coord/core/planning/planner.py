@@ -39,6 +39,7 @@ from coord.core.events import (
 )
 from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
+from coord.core.leases import LeaseClock
 from coord.core.planning import moves, not_serving, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
@@ -57,6 +58,9 @@ RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
 """New progress is evaluated after this delay, so that busy members cause few passes."""
+VACANCIES_PER_PASS, VACANCIES_PAUSE_MS = 2, 100
+"""The pace at which a busy leader ends the sessions of owners that have no successor. Each costs as
+much as several heartbeats, so one wave of expiries would otherwise cause the next."""
 GROUPS_PER_PASS = 50
 """Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
 proposes the decisions."""
@@ -156,6 +160,7 @@ class Planner:
         self._drain_queue = DrainQueue()
         self.router_reports = RouterReports()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
+        self._expire_from_ms = MonoMs(0)
         self._more_expired = False
         """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
@@ -304,6 +309,10 @@ class Planner:
         command = EndQuiet(at_ms=view.wall_ms, epoch=view.state.settings.epoch)
         return [Decision(command, message)] if over else []
 
+    def expired(self, leases: LeaseClock) -> list[tuple[Handle, LogIndex]]:
+        """The sessions that `plan` would consider ending now."""
+        return leases.due() if leases.now_ms >= self._expire_from_ms else []
+
     def _plan_expiries(self, view: View) -> list[Decision]:
         """Ends the sessions whose lease has expired on this node's clock, and grants their
         slots."""
@@ -311,7 +320,8 @@ class Planner:
         by_group: dict[GroupName, list[tuple[Handle, LogIndex]]] = {}
         owners: dict[GroupName, set[Handle]] = {}
         standbys: list[Ending] = []
-        for handle, index in view.leases.due():
+        expired = dict(self.expired(view.leases))
+        for handle, index in expired.items():
             session = view.state.sessions[handle]
             name = session.group
             if view.state.groups[name].failsafe is not None:
@@ -327,9 +337,18 @@ class Planner:
                 standbys.append(Ending(handle=handle, cause=Cause.EXPIRED, renewed_index=index))
         decisions: list[Decision] = []
         self._more_expired = False
+        vacancies = 0
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
+            if view.busy and not any(
+                member.session in view.state.sessions and member.session not in expired
+                for member in view.state.members[name].values()
+            ):
+                if (vacancies := vacancies + 1) > VACANCIES_PER_PASS:
+                    continue
+                self._expire_from_ms = MonoMs(now_ms + VACANCIES_PAUSE_MS)
+                self._wake_at(self._expire_from_ms, name)
             if len(decisions) >= GROUPS_PER_PASS:
                 self._more_expired = True
                 break

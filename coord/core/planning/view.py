@@ -37,6 +37,8 @@ class View:
     wall_ms: WallMs = WallMs(0)
     """The cluster's time."""
     timeline: Timeline = WITHOUT_STEPS
+    busy: bool = False
+    """Whether any node can hardly keep up with its members."""
 
     def age_ms(self, at_ms: WallMs) -> int:
         return self.timeline.age_ms(at_ms, self.wall_ms)

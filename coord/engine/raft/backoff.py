@@ -88,6 +88,10 @@ class Backoff:
             timeout_s += stall.length_s
         return timeout_s
 
+    def longest_timeout_s(self) -> float:
+        """As `timeout_s`, with the largest backoff that the leases allow."""
+        return self.timeout_s() + max(0.0, self._limit_s - self.extra_s)
+
     def has_just_stalled(self) -> bool:
         """Whether a stall has ended within the shortest election timeout."""
         since_s = self._clock.engine_s() - self._timeout_s

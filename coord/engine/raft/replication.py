@@ -148,6 +148,17 @@ class Replicator:
             if peer not in recent and self.core.is_connected(peer):
                 self.backoff.expect(peer, self.progress[peer].last_contact_s)
 
+    def step_down_after_s(self) -> float:
+        """How long a leader waits for a majority. If the nodes that follow it are no majority by
+        themselves, a successor would probably have to wait for the same slow one."""
+        core = self.core
+        following = [
+            v for v in self.membership.voters if core.is_connected(v) and core.match_index(v)
+        ]
+        if len(following) + 1 == self.membership.quorum:
+            return self.backoff.longest_timeout_s()
+        return self.backoff.timeout_s()
+
     def _invite_successor(self) -> None:
         if not self._has_quorum(self.slow_links.timeout_s):
             voters = list(filter(self.core.is_connected, self.membership.voters))

@@ -264,7 +264,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         if uptime_s > seconds:
             self.__numOneSecondDumps = int(uptime_s)  # Skip the seconds that were slept through.
         if self.is_leader():
-            self.conf.leaderFallbackTimeout = self._replicator.backoff.timeout_s()
+            self.conf.leaderFallbackTimeout = self._replicator.step_down_after_s()
             if now_s >= self.__newAppendEntriesTime:
                 self.__newAppendEntriesTime = -inf  # The library sends only after the deadline.
         elif uptime_s <= seconds and now_s <= self.__raftElectionDeadline:

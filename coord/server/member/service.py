@@ -23,6 +23,7 @@ import grpc.aio
 from coord.api.v1 import failsafe_pb2, member_pb2, member_pb2_grpc
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
+from coord.engine.interface import DiskGrade
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.interfaces import Clock, RandomSource
 from coord.limits.logs import RateLimitedLog
@@ -115,6 +116,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     def _add_load(self, acks: member_pb2.Acks) -> None:
         if self._load.busy:
             own, reports = self._coordinator.name, self._coordinator.nodes()
+            if any(one.node == own and one.disk_grade == DiskGrade.SLOW for one in reports):
+                return  # Its members need all of their time, and are better off at another node.
             busy = sum(report.busy_with_members or report.node == own for report in reports)
             acks.overloaded, acks.most_nodes_busy = self._load.overloaded, 2 * busy > len(reports)
 

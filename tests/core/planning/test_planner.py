@@ -388,3 +388,19 @@ def test_an_unchanged_group_is_not_checked(cluster, monkeypatch):
     cluster.planner.touch(GroupName("g7"))
     cluster.run_planner()
     assert planned == ["g7"]
+
+
+@pytest.mark.parametrize("busy", [False, True])
+def test_a_busy_leader_spreads_only_the_expiries_that_no_successor_waits_for(cluster, busy):
+    for number in range(20):
+        cluster.group = f"alone-{number}"
+        cluster.create(cluster.group)
+        cluster.join("a")
+    cluster.group = "payments"
+    pair_with(cluster)
+    cluster.busy = busy
+    cluster.advance_ms(1100, alive=["b"])
+    assert cluster.primary() == "b"
+    assert (len(cluster.state.sessions) > 10) == busy
+    cluster.advance_ms(1500, alive=["b"])
+    assert len(cluster.state.sessions) == 1

@@ -56,6 +56,22 @@ def test_starved_nodes_keep_their_leader(seed, size):
     assert starve(cluster, cluster.members, 60) <= 2
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_leader_of_a_bare_majority_waits_for_a_slow_follower_but_not_for_a_dead_one(size):
+    cluster = settled(0, size)
+    for _ in range(size // 2):
+        failover_s(cluster)
+    cluster.run(0.3)
+    leader, before = cluster.leader(), term(cluster)
+    follower = next(p.name for p in cluster.statuses()[leader].peers if p.match_index)
+    cluster.stall(follower, 0.5)
+    cluster.run(2)
+    assert term(cluster) == before
+    cluster.cut(follower)
+    cluster.run(1)
+    assert cluster.statuses()[leader].role is not RaftRole.LEADER
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_leader_with_starved_followers_stays(seed):
     cluster = settled(seed)

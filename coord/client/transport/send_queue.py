@@ -1,0 +1,289 @@
+"""Orders the heartbeats of an event loop's members when there is no capacity for all of them.
+
+A heartbeat that waits in a socket or at a node uses up the lease that it is to renew, because that
+counts from the sending. One that waits here costs nothing. So in overload only some of a node's
+members may have an unanswered heartbeat, and each answer lets the next member send:
+
+1. Primaries go first, in the order in which their leases end.
+2. A primary whose answer would come too late counts as any other member.
+3. The others get turns while no primary is short of time.
+
+The members' answers together also show whether a node, a single connection or everything is slow,
+which one member could only find out by further heartbeats.
+
+It only delays heartbeats, so no rule of the lease depends on it.
+"""
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from itertools import count
+from math import ceil, inf
+from typing import Final
+from weakref import WeakValueDictionary
+
+from coord.overload import STREAMS_MIN, LoadMeter
+
+UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
+"""How many of a node's members may wait for its answer. More would only make each answer later."""
+ANSWER_MAX_LEASES: Final = 1 / 7
+"""Up to this, the time for an answer may be due to the network or the disks. So as many members may
+wait as it takes for each to renew within two thirds of its lease."""
+POLL_S: Final = 0.05
+DRAIN_SHARE: Final = 0.07
+"""After an overload, this share of the members may send at each poll, whatever is unanswered."""
+SILENT_S: Final = 0.4
+"""A node that answers none of many members for this long is not merely busy."""
+STALLED_S: Final = 1.8
+"""After this much silence, further heartbeats would only add to the node's backlog."""
+
+
+@dataclass(eq=False, slots=True)
+class Sender:
+    """A member's place in the queue."""
+
+    wake: Callable[[], None]
+    """Makes the member ask for its turn again."""
+    spares: Callable[[], Iterable[str]]
+    """The other endpoints to which it has a working stream."""
+    move: Callable[[str], None]
+    """Makes it ask for a turn at one of those."""
+    node: "_Node | None" = None
+    ticket: int = 0
+    """0 unless it is waiting."""
+    has_turn: bool = False
+    rank: float = 0
+    """Spread evenly from 0 to 1."""
+    deadline_s: float = 0
+    lease_s: float = 0
+
+
+@dataclass(eq=False, slots=True)
+class _Waiting:
+    """The members that wait for one node."""
+
+    primaries: list[tuple[float, int, Sender]] = field(default_factory=list)
+    """A heap of (order, ticket, sender). Entries with an old ticket are skipped."""
+    others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
+    since_s: float = 0
+    dropped_s: float = -inf
+    """When a primary was last found to be too late."""
+    is_short: bool = False
+    """Whether any primary is short of time. Otherwise the others get every second turn."""
+    others_next: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.primaries or self.others)
+
+    def all(self) -> list[Sender]:
+        first = (sender for _, ticket, sender in self.primaries if ticket == sender.ticket)
+        return [*first, *self.others]
+
+    def add_primary(self, sender: Sender, now_s: float) -> None:
+        """By deadline alone, all primaries would run short together, and stopping the first would
+        take the time that the rest need. So the longer the queue lasts, the more their rank counts.
+        """
+        if not self.primaries and now_s > self.dropped_s + sender.lease_s:
+            self.since_s = now_s
+        lead_s = sender.rank * min(now_s - self.since_s, sender.lease_s / 4)
+        heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
+
+    def check_time(self, now_s: float) -> None:
+        self.is_short = any(one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries)
+
+    def pop(self, now_s: float, answer_s: float) -> Sender | None:
+        self.others_next = not (self.others_next or self.is_short)
+        while self.primaries and not (self.others and self.others_next):
+            _, ticket, sender = heappop(self.primaries)
+            if ticket == sender.ticket:
+                if sender.deadline_s - now_s > min(1.5 * answer_s, sender.lease_s / 3):
+                    return sender
+                self.others[sender], self.dropped_s = None, now_s
+        return self.others.popitem(last=False)[0] if self.others else None
+
+
+@dataclass(eq=False, slots=True)
+class _Node:
+    members: int = 0
+    waiting: _Waiting = field(default_factory=_Waiting)
+    unanswered: dict[Sender, float] = field(default_factory=dict)
+    """With the time of sending."""
+    answer_s: float = 0
+    """A moving average over about one heartbeat of each member."""
+    share: float = UNANSWERED_SHARE
+    answered_up_to_s: float = -inf
+    """When the newest heartbeat was sent that it has answered."""
+    heard_s: float = -inf
+    silent_since_s: float = inf
+    overloaded: bool = False
+
+    @property
+    def is_full(self) -> bool:
+        served = self.members - len(self.waiting.others)
+        return len(self.unanswered) >= max(UNANSWERED_MIN, self.share * served)
+
+
+class SendQueue:
+    """One for each event loop. It holds each member at most once, and only if there are many."""
+
+    def __init__(self, load: LoadMeter) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._load = load
+        self._nodes: defaultdict[str, _Node] = defaultdict(_Node)
+        self._members = 0
+        self._heard_s = self._answering_since_s = -inf
+        """The last answer of any node, and the first since all were silent."""
+        self._tickets, self._ranks = count(1), count(0.618, 0.618)
+        self._polling = False
+
+    @staticmethod
+    def of_members() -> "SendQueue":
+        key = id(asyncio.get_running_loop())
+        return _queues.setdefault(key, SendQueue(LoadMeter.of_members()))
+
+    def serves(self, sender: Sender) -> bool:
+        return sender.node is not None and self._members >= STREAMS_MIN
+
+    # A member's events.
+
+    def take_turn(
+        self, sender: Sender, endpoint: str, left_s: float, lease_s: float, *, primary: bool
+    ) -> bool:
+        """Whether the member may send now. Otherwise it is woken when it may."""
+        node, now_s = self._nodes[endpoint], self._loop.time()
+        waiting = node.waiting
+        sender.deadline_s, sender.lease_s = now_s + left_s, lease_s
+        if sender.node is not node:
+            self.remove(sender)
+            sender.node, sender.rank = node, sender.rank or next(self._ranks) % 1
+            node.members += 1
+            self._members += 1
+        elif sender.ticket and not (primary and sender in waiting.others and left_s > lease_s / 3):
+            return False
+        node.unanswered.pop(sender, None)
+        waiting.others.pop(sender, None)
+        must_wait = self.serves(sender) and (
+            (waiting.primaries if primary else waiting)
+            or self._has_failed(node)
+            or (node.is_full and self._is_limited(node))
+        )
+        if sender.has_turn or not must_wait:
+            node.unanswered[sender], sender.ticket = now_s, 0
+            node.silent_since_s = min(node.silent_since_s, now_s)
+            return True
+        sender.ticket = next(self._tickets)
+        if primary:
+            waiting.add_primary(sender, now_s)
+        else:
+            waiting.others[sender] = None
+        self._poll_later()
+        return False
+
+    def answered(self, sender: Sender, endpoint: str, *, overloaded: bool) -> None:
+        """`overloaded` is what the node at `endpoint` says of itself."""
+        node, now_s = self._nodes[endpoint], self._loop.time()
+        if self.all_silent:
+            self._answering_since_s = now_s
+        node.heard_s = self._heard_s = now_s
+        node.overloaded = overloaded
+        sent_s = sender.node.unanswered.pop(sender, None) if sender.node else None
+        node.silent_since_s = now_s if node.unanswered else inf
+        if sent_s is not None and sender.node is node:
+            node.answer_s += (now_s - sent_s - node.answer_s) / node.members
+            node.answered_up_to_s = max(node.answered_up_to_s, sent_s)
+            leases = (now_s - sent_s) / sender.lease_s
+            node.share = max(UNANSWERED_SHARE, 1.5 * leases if leases <= ANSWER_MAX_LEASES else 0)
+            self._give_turns(node)
+
+    def remove(self, sender: Sender) -> None:
+        if node := sender.node:
+            node.members -= 1
+            self._members -= 1
+            node.unanswered.pop(sender, None)
+            node.waiting.others.pop(sender, None)
+            sender.node, sender.ticket = None, 0
+
+    # What the answers show.
+
+    @property
+    def all_silent(self) -> bool:
+        return self._loop.time() > self._heard_s + SILENT_S
+
+    def needs_search(self, sender: Sender, waited_s: float) -> bool:
+        """Whether further paths are worth trying for a heartbeat that has waited this long. That is
+        not so if its node is working through earlier ones, or if this queue will move it."""
+        if (node := sender.node) is None or self.all_silent:
+            return True
+        self._poll_later()
+        if self._has_failed(node):
+            return self._fastest(sender.spares())[0] == inf
+        return node.answered_up_to_s > self._loop.time() - waited_s + max(node.answer_s, POLL_S)
+
+    def _has_failed(self, node: _Node) -> bool:
+        """Whether others answer and it does not. After an election, one is always the first."""
+        limit_s = max(SILENT_S, min(2 * node.answer_s, 2 * SILENT_S))
+        return self._heard_s > max(
+            node.silent_since_s + limit_s, self._answering_since_s + limit_s / 3
+        )
+
+    def _fastest(self, endpoints: Iterable[str]) -> tuple[float, str]:
+        """The usual time for an answer, at the fastest of these nodes that are answering."""
+        since_s = self._loop.time() - SILENT_S
+        nodes = ((self._nodes.get(name), name) for name in endpoints)
+        times = ((node.answer_s, name) for node, name in nodes if node and node.heard_s > since_s)
+        return min(times, default=(inf, ""))
+
+    def _is_limited(self, node: _Node) -> bool:
+        stalled = self._loop.time() > node.silent_since_s + STALLED_S
+        return self._load.overloaded_by_members or node.overloaded or stalled
+
+    # Turns.
+
+    def _give_turns(self, node: _Node, at_least: int = 0) -> None:
+        while at_least > 0 or not node.is_full:
+            if (sender := node.waiting.pop(self._loop.time(), node.answer_s)) is None:
+                return
+            at_least -= 1
+            self._give_turn(sender)
+
+    def _give_turn(self, sender: Sender) -> None:
+        sender.ticket, sender.has_turn = 0, True
+        try:
+            sender.wake()
+        finally:
+            sender.has_turn = False
+
+    def _poll_later(self) -> None:
+        if not self._polling:
+            self._polling = True
+            self._loop.call_later(POLL_S, self._poll)
+
+    def _poll(self) -> None:
+        self._polling = False
+        for node in list(self._nodes.values()):
+            if self._has_failed(node):
+                self._leave([*node.unanswered, *node.waiting.all()], inf)
+            elif node.answer_s > max(SILENT_S, 2 * self._fastest(self._nodes)[0]):
+                self._leave(node.waiting.all(), node.answer_s)
+            if node.waiting:
+                self._poll_later()
+                self._load.keep_measuring()
+                node.waiting.check_time(self._loop.time())
+                extra = 0 if self._is_limited(node) else ceil(DRAIN_SHARE * node.members)
+                self._give_turns(node, extra)
+
+    def _leave(self, senders: list[Sender], slow_s: float) -> None:
+        """Moves them to a node that answers in half of that time."""
+        for sender in sorted(senders, key=lambda sender: sender.deadline_s):
+            answer_s, endpoint = self._fastest(sender.spares())
+            if 2 * answer_s < slow_s:
+                self.remove(sender)
+                sender.move(endpoint)
+            elif sender.ticket and slow_s == inf and not self.all_silent:
+                self._give_turn(sender)  # It then searches for a path as usual.
+
+
+_queues: WeakValueDictionary[int, SendQueue] = WeakValueDictionary()
+"""By the id of the loop, which a queue keeps alive."""

@@ -1,0 +1,155 @@
+"""Many primaries in one process, with real trackers and a model of the nodes. The lease is 3 s."""
+
+import heapq
+import itertools
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from coord.client.session import Demote, LeaseTracker, SendHeartbeat
+from coord.client.transport import send_queue
+from coord.client.transport.send_queue import Sender, SendQueue
+from tests.support.client.trackers import S1, only, sequence
+
+
+class Member:
+    def __init__(self, world, node):
+        self.world, self.node, self.tracker = world, node, LeaseTracker()
+        self.sender = Sender(self.tick, lambda: sorted(set("abc") - {self.node}), self.move)
+        self.connected, self.wake_at = True, None
+
+    def start(self):
+        now, tracker = self.world.now, self.tracker
+        opened = tracker.opened(now, S1, lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
+        tracker.acked(now, S1, sequence(opened))
+        tracker.take_turn = lambda left, lease, primary: self.world.queue.take_turn(
+            self.sender, self.node, left / 1000, lease / 1000, primary=primary
+        )
+        self.run(tracker.roles(now, S1, 1, {0: 1}))
+
+    def tick(self):
+        self.tracker.set_overloaded(self.world.overloaded, takes_turns=True)
+        self.run(self.tracker.tick(self.world.now))
+
+    def move(self, node):
+        self.node = node
+        self.run(self.tracker.stream_lost(self.world.now))
+
+    def answer(self, node, number):
+        self.world.queue.answered(self.sender, node, overloaded=False)
+        self.run(self.tracker.acked(self.world.now, S1, number))
+
+    def run(self, actions):
+        world = self.world
+        for heartbeat in only(SendHeartbeat, actions):
+            world.sent += 1
+            if self.connected and self.node not in world.frozen:
+                answer = partial(self.answer, self.node, heartbeat.sequence)
+                world.call_at(world.work(1) + world.latency_ms, answer)
+        for lost in only(Demote, actions):
+            world.work(0.5)
+            self.run(self.tracker.stopped(world.now, lost.slot, lost.term))
+        if (at := self.tracker.wake_at()) not in (None, self.wake_at):
+            self.wake_at = at
+            world.call_at(at, lambda: self.wake_at == at and self.tick())
+
+
+class World:
+    """The event loop, its load meter, and the CPU that all heartbeats and demotions share."""
+
+    def __init__(self, monkeypatch):
+        monkeypatch.setattr(send_queue, "asyncio", SimpleNamespace(get_running_loop=lambda: self))
+        self.now = self.free_at = self.sent = 0
+        self.per_second, self.latency_ms, self.frozen, self.overloaded = 200, 50, "", False
+        self.events, self.order, self.queue = [], itertools.count(), SendQueue(self)
+        self.members = [Member(self, "abc"[number % 3]) for number in range(120)]
+        for number, member in enumerate(self.members):
+            self.call_at(number * 8, member.start)
+        self.run(3)
+
+    def time(self):
+        return self.now / 1000
+
+    @property
+    def overloaded_by_members(self):
+        return self.overloaded
+
+    def keep_measuring(self):
+        pass
+
+    def call_at(self, at, call):
+        heapq.heappush(self.events, (at, next(self.order), call))
+
+    def call_later(self, wait_s, call):
+        self.call_at(self.now + round(wait_s * 1000), call)
+
+    def work(self, units):
+        self.free_at = max(self.free_at, self.now) + int(units * 1000) // self.per_second
+        return self.free_at
+
+    def run(self, seconds):
+        """Returns how many heartbeats were sent."""
+        end, self.sent = self.now + seconds * 1000, 0
+        while self.events[0][0] < end:
+            at, _, call = heapq.heappop(self.events)
+            self.now = max(self.now, at)
+            call()
+        self.now = end
+        return self.sent
+
+    @property
+    def primaries(self):
+        return sum(member.tracker.is_primary(0, self.now) for member in self.members)
+
+
+@pytest.fixture
+def world(monkeypatch):
+    return World(monkeypatch)
+
+
+@pytest.mark.parametrize("latency_ms", [50, 750, 1500])
+def test_nodes_that_are_only_far_away_or_sync_slowly_get_every_heartbeat(world, latency_ms):
+    world.latency_ms = latency_ms
+    world.run(5)
+    assert world.run(10) == 1200
+    assert world.primaries == 120
+
+
+def test_a_long_way_to_overloaded_nodes_costs_no_role_while_their_capacity_suffices(world):
+    world.latency_ms, world.overloaded = 350, True
+    world.run(20)
+    assert world.primaries == 120
+
+
+@pytest.mark.parametrize(("per_second", "kept"), [(60, 120), (50, 70), (40, 40)])
+def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
+    world.per_second, world.overloaded = per_second, True
+    world.run(30)
+    assert world.primaries >= kept
+    world.per_second, world.overloaded = 200, False
+    world.run(3)
+    assert all(member.tracker.authority.until_ms > world.now for member in world.members)
+
+
+@pytest.mark.parametrize("overloaded", [False, True])
+def test_the_members_of_a_frozen_node_move_and_the_others_stay(world, overloaded):
+    world.frozen, world.overloaded = "a", overloaded
+    world.run(5)
+    assert world.primaries == 120
+    assert {member.node for member in world.members[1::3]} == {"b"}
+
+
+def test_stalled_nodes_get_little_more_than_two_heartbeats_of_each_member(world):
+    world.frozen = "abc"
+    assert world.run(4) < 2.5 * 120
+
+
+def test_only_a_heartbeat_that_later_ones_have_overtaken_needs_another_path(world):
+    member = world.members[0]
+    member.connected = False
+    world.run(0.5)
+    assert world.queue.needs_search(member.sender, waited_s=0.5)
+    world.per_second = 20
+    world.run(1)
+    assert not world.queue.needs_search(member.sender, waited_s=0.5)
