@@ -94,9 +94,9 @@ class LoadMeter:
     async def connecting(self) -> AsyncIterator[None]:
         """For a new member's handshakes, which cost as much as dozens of heartbeats. A busy loop
         lets one member at a time make them."""
-        if self.busy or self._connecting.locked():
+        if self.busy:
             async with self._connecting:
-                if self.crowded:
+                if self.busy:
                     yield
                     return
         yield

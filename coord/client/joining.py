@@ -143,9 +143,10 @@ class Joiner:
             self.request_session()
 
     async def _identify(self, timeout_ms: int) -> None:
-        async with self._streams.load.connecting():
-            if not self._leaving():
-                await self._pool.identify(timeout_ms / 2000)
+        if self._pool.cluster.must_ask:
+            async with self._streams.load.connecting():
+                if not self._leaving():
+                    await self._pool.identify(timeout_ms / 2000)
 
     async def _wait_for_session(self, timeout_ms: int) -> None:
         answered = await self._changes.until(

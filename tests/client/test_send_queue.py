@@ -58,14 +58,14 @@ class Member:
 class World:
     """The event loop, its load meter, and the CPU that all heartbeats and demotions share."""
 
-    def __init__(self, monkeypatch):
+    def __init__(self, monkeypatch, apart_ms=8):
         monkeypatch.setattr(send_queue, "asyncio", SimpleNamespace(get_running_loop=lambda: self))
         self.now = self.free_at = self.sent = 0
         self.per_second, self.latency_ms, self.frozen, self.overloaded = 200, 50, "", False
         self.events, self.order, self.queue = [], itertools.count(), SendQueue(self)
         self.members = [Member(self, "abc"[number % 3]) for number in range(120)]
         for number, member in enumerate(self.members):
-            self.call_at(number * 8, member.start)
+            self.call_at(number * apart_ms, member.start)
         self.run(3)
 
     def time(self):
@@ -138,6 +138,16 @@ def test_the_members_of_a_frozen_node_move_and_the_others_stay(world, overloaded
     world.run(5)
     assert world.primaries == 120
     assert {member.node for member in world.members[1::3]} == {"b"}
+
+
+def test_members_that_all_send_at_one_instant_leave_a_frozen_node_in_time(monkeypatch):
+    world = World(monkeypatch, apart_ms=0)
+    world.per_second, world.frozen = 10_000, "a"
+    world.run(1.5)
+    for member in world.members[::3]:
+        assert not world.queue.needs_search(member.sender, waited_s=0.5)
+    world.run(4)
+    assert world.primaries == 120
 
 
 def test_stalled_nodes_get_little_more_than_two_heartbeats_of_each_member(world):

@@ -129,6 +129,20 @@ async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monke
         assert members.kept_since(promoted_s) == 0
 
 
+@pytest.mark.needs("cc")
+async def test_a_process_with_many_members_recovers_from_a_stall_without_the_old_leader() -> None:
+    system = configure_defaults(3000, groups=(), tls=True)
+    async with recovery.start_nodes(system) as (cluster, stack):
+        members = recovery.SdkMembers(cluster, 3000, stack)
+        await members.add(40)
+        leader = await cluster.leader()
+        async with node_faults.frozen(cluster, [leader]):
+            async with node_faults.frozen(cluster, cluster.nodes.keys() - {leader}):
+                await eventually(lambda: members.primaries == 0)
+            await members.settle()
+            assert members.lost >= members.primaries == 40
+
+
 def test_rounds_add_up_losses_and_take_the_median_of_costs() -> None:
     rounds = [
         {"lost": lost, "lost_by": {"expired": lost}, "reconnects": 1, "cpu_ms_per_heartbeat": ms}

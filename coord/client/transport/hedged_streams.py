@@ -163,6 +163,8 @@ class HedgedStreams:
         if not request.HasField("beats"):
             main.stream.put(request)
             return
+        if paths.sender.node is not None and (lease := self._lease()) and lease.failsafe:
+            paths.leave_queue()
         if hedge:
             if path := search.next_path(main, now):
                 endpoint = path.stream.endpoint

@@ -119,6 +119,9 @@ class _Node:
     silent_since_s: float = inf
     overloaded: bool = False
 
+    def is_silent(self, at_s: float) -> bool:
+        return at_s > self.silent_since_s + max(SILENT_S, 2 * min(self.answer_s, SILENT_S))
+
     @property
     def is_full(self) -> bool:
         served = self.members - len(self.waiting.others)
@@ -184,7 +187,7 @@ class SendQueue:
     def answered(self, sender: Sender, endpoint: str, *, overloaded: bool) -> None:
         """`overloaded` is what the node at `endpoint` says of itself."""
         node, now_s = self._nodes[endpoint], self._loop.time()
-        if self.all_silent:
+        if now_s > self._heard_s + SILENT_S:
             self._answering_since_s = now_s
         node.heard_s = self._heard_s = now_s
         node.overloaded = overloaded
@@ -209,30 +212,37 @@ class SendQueue:
 
     @property
     def all_silent(self) -> bool:
-        return self._loop.time() > self._heard_s + SILENT_S
+        now_s = self._loop.time()
+        used = [node for node in self._nodes.values() if node.members]
+        return len(used) > 1 and all(node.is_silent(now_s) for node in used)
 
     def needs_search(self, sender: Sender, waited_s: float) -> bool:
         """Whether further paths are worth trying for a heartbeat that has waited this long. That is
         not so if its node is working through earlier ones, or if this queue will move it."""
-        if (node := sender.node) is None or self.all_silent:
+        node, now_s = sender.node, self._loop.time()
+        if node is None or not (sender.ticket or sender in node.unanswered):
             return True
         self._poll_later()
-        if self._has_failed(node):
+        if node.is_silent(self._heard_s):
             return self._fastest(sender.spares())[0] == inf
-        return node.answered_up_to_s > self._loop.time() - waited_s + max(node.answer_s, POLL_S)
+        overtaken = node.answered_up_to_s > now_s - waited_s + max(node.answer_s, POLL_S)
+        return overtaken or node.is_silent(now_s)
 
     def _has_failed(self, node: _Node) -> bool:
         """Whether others answer and it does not. After an election, one is always the first."""
-        limit_s = max(SILENT_S, min(2 * node.answer_s, 2 * SILENT_S))
-        return self._heard_s > max(
-            node.silent_since_s + limit_s, self._answering_since_s + limit_s / 3
-        )
+        settled = self._loop.time() > self._answering_since_s + SILENT_S / 2
+        return settled and node.is_silent(self._heard_s)
 
     def _fastest(self, endpoints: Iterable[str]) -> tuple[float, str]:
         """The usual time for an answer, at the fastest of these nodes that are answering."""
-        since_s = self._loop.time() - SILENT_S
-        nodes = ((self._nodes.get(name), name) for name in endpoints)
-        times = ((node.answer_s, name) for node, name in nodes if node and node.heard_s > since_s)
+        now_s, since_s = self._loop.time(), self._heard_s - SILENT_S
+        times = (
+            (node.answer_s, name)
+            for name in endpoints
+            if (node := self._nodes.get(name))
+            and node.heard_s > since_s
+            and not node.is_silent(now_s)
+        )
         return min(times, default=(inf, ""))
 
     def _is_limited(self, node: _Node) -> bool:
