@@ -115,7 +115,7 @@ async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monke
     monkeypatch.setattr(node_faults, "SLOW_SYNC_MS", 4000)
     system = configure_defaults(3000, groups=(), tls=True)
     async with recovery.start_nodes(system) as (cluster, stack):
-        members = recovery.SdkMembers(cluster, 3000, stack)
+        members = recovery.SdkMembers(cluster, 3000, stack, processes=1)
         await members.add(4)
         assert node_faults.count_connections(cluster).total() >= 4
         promoted_s = members.promoted_s
@@ -133,7 +133,7 @@ async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monke
 async def test_a_process_with_many_members_recovers_from_a_stall_without_the_old_leader() -> None:
     system = configure_defaults(3000, groups=(), tls=True)
     async with recovery.start_nodes(system) as (cluster, stack):
-        members = recovery.SdkMembers(cluster, 3000, stack)
+        members = recovery.SdkMembers(cluster, 3000, stack, processes=1)
         await members.add(40)
         leader = await cluster.leader()
         async with node_faults.frozen(cluster, [leader]):

@@ -4,7 +4,6 @@ import asyncio
 import json
 import time
 from contextlib import AsyncExitStack
-from math import ceil
 from typing import Any, Protocol
 
 from coord.daemon.local import LocalCluster, spawn
@@ -14,9 +13,7 @@ from tools.bench.cases.members import Plan, Reports, start_generators
 from tools.bench.programs import build_command
 from tools.bench.systems.registry import COORD, SecureCoord, client_variables
 
-PER_PROCESS = 200
-PROCESSES_MAX = 4
-"""For the members that are added together."""
+PROCESSES = 4
 JOINING_PER_S = 20
 """Each member makes three TLS handshakes. A higher rate saturates two cores before any fault."""
 SETTLE_S = 90.0
@@ -41,8 +38,8 @@ class Members(Protocol):
     def kept_since(self, since_s: float) -> int:
         """How many have been primary all the time since then, when all were."""
 
-    async def add(self, count: int) -> None:
-        """Start further members, and settle."""
+    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
+        """Start further members, or stop some if `count` is negative, and settle."""
 
     async def settle(self) -> None:
         """Wait until all members have their roles."""
@@ -54,10 +51,17 @@ class Members(Protocol):
 class SdkMembers:
     """Processes with coord's members. One that has lost its role gets it back by itself."""
 
-    def __init__(self, cluster: LocalCluster, lease_ms: int, stack: AsyncExitStack) -> None:
+    def __init__(
+        self,
+        cluster: LocalCluster,
+        lease_ms: int,
+        stack: AsyncExitStack,
+        processes: int = PROCESSES,
+    ) -> None:
         assert isinstance(cluster, SecureCoord)
         self._cluster, self._lease_ms, self._stack = cluster, lease_ms, stack
-        self.count = 0
+        self.count = self._groups = 0
+        self._processes, self._file = processes, cluster.folder / "members"
         self.pids: list[int] = []
         self._reports: dict[int, dict[str, Any]] = {}
         self._lost_s: dict[str, float] = {}
@@ -78,19 +82,26 @@ class SdkMembers:
     def kept_since(self, since_s: float) -> int:
         return self.count - sum(lost_s >= since_s for lost_s in self._lost_s.values())
 
-    async def add(self, count: int) -> None:
-        names = [f"group-{self.count + number}" for number in range(count)]
+    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
+        names = [f"group-{number}" for number in range(self._groups, self.count + count)]
         await self._cluster.create_groups(names, self._lease_ms)
-        processes = min(ceil(count / PER_PROCESS), PROCESSES_MAX)
-        joining_s = max(count / JOINING_PER_S, 1)
-        for number in range(processes):
-            await self._start_process(len(names[number::processes]), joining_s)
-        await asyncio.sleep(joining_s)
+        self._groups += len(names)
+        self._set_count(self.count)
+        for number in range(len(self.pids), self._processes):
+            await self._start_process(number)
+        for _ in range(abs(count)):
+            self._set_count(self.count + (1 if count > 0 else -1))
+            await asyncio.sleep(1 / per_s)
         await self.settle()
+
+    def _set_count(self, count: int) -> None:
+        self.count, new = count, self._file.with_suffix(".new")
+        new.write_text(str(count))
+        new.replace(self._file)
 
     async def settle(self) -> None:
         end_s = time.monotonic() + SETTLE_S
-        while self.primaries < self.count:
+        while self.primaries != self.count:
             for reader in self._readers:
                 if reader.done():
                     reader.result()
@@ -109,12 +120,11 @@ class SdkMembers:
                 raise NotSettled(f"{self.count} members have only these connections: {counts}")
             await asyncio.sleep(1)
 
-    async def _start_process(self, count: int, joining_s: float) -> None:
-        first, self.count = self.count, self.count + count
+    async def _start_process(self, first: int) -> None:
         log = self._cluster.folder / f"members-{first}.log"
         process = await spawn(
             *build_command(COORD, "recovery_members"),
-            *map(str, (first, count, joining_s)),
+            *map(str, (first, self._processes, self._file)),
             log=log,
             pipe=True,
             endpoints=self._cluster.endpoints,
@@ -160,15 +170,18 @@ class EtcdMembers:
     def kept_since(self, since_s: float) -> int:
         return sum(reports.held.total() for reports in self._reports)
 
-    async def add(self, count: int) -> None:
+    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
         self.count += count
-        await self._start(count)
+        await (self._start(count) if count > 0 else self._replace_all())
 
     async def settle(self) -> None:
         if self.lost > self._lost_before:
-            await self._generators.aclose()
-            self._lost_before, self._reports = self.lost, []
-            await self._start(self.count)
+            await self._replace_all()
+
+    async def _replace_all(self) -> None:
+        await self._generators.aclose()
+        self._lost_before, self._reports = self.lost, []
+        await self._start(self.count)
 
     async def reconnect(self) -> None:
         """Each has one connection, without which it would have no lease."""

@@ -6,16 +6,18 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import count
 
 from coord.daemon.local import LocalCluster
-from tools.bench.primaries import Members
+from tools.bench.primaries import JOINING_PER_S, Members
 from tools.bench.process_stats import cpu_ms
 from tools.bench.report import print_progress
 
 FIRST_MEMBERS = 100
-STEP_MIN = 0.04
-"""Of the members so far."""
-MEASURE_S = 5
+TOLERANCE = 6
+"""By how many points the load may be above its target."""
+STEPS_MAX = 10
+MEASURE_S = 4
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
 
@@ -35,24 +37,24 @@ def all_pids(cluster: LocalCluster, members: Members) -> list[int]:
     return [*(node.process.pid for node in cluster.running if node.process), *members.pids]
 
 
-async def add_members(cluster: LocalCluster, members: Members, percent: int) -> int:
-    """Until they and the nodes steadily use this much of a core. Returns how much they use.
-
-    It ends earlier if the system loses roles under the steady load.
-    """
-    step = FIRST_MEMBERS
-    while True:
-        await members.add(step)
+async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int:
+    """Adds or removes members until they and the nodes steadily use this much of a core. Returns
+    how much they use, which is less if the system loses roles under the steady load."""
+    steps_max = 2 if members.count else STEPS_MAX  # Later calls only follow the host's speed.
+    if not members.count:
+        await members.add(FIRST_MEMBERS)
+    for step in count(1):
         await members.settle()
         await members.reconnect()
-        lost = members.lost
-        used = await _used_percent(all_pids(cluster, members))
-        if used >= percent:  # It may have been a peak.
-            used = min(used, await _used_percent(all_pids(cluster, members)))
+        lost, used = members.lost, await _used_percent(all_pids(cluster, members))
         print_progress(f"{members.count} members: {used} % of a core")
-        if used >= percent or members.lost > lost:
-            return used
-        step = round(members.count * min(1.5, max(STEP_MIN, 0.8 * (percent / max(used, 1) - 1))))
+        not_above = used <= percent + TOLERANCE or members.count <= FIRST_MEMBERS
+        if members.lost > lost or step == steps_max or (used >= percent and not_above):
+            break
+        growth = min(2, (0.5 if steps_max == 2 else 0.8) * ((percent + 2) / max(used, 1) - 1))
+        # A join costs as much as 30 heartbeats, and must not itself cause an overload.
+        await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
+    return used
 
 
 async def _used_percent(pids: Sequence[int]) -> int:

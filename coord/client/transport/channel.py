@@ -67,7 +67,8 @@ MEMBER_OPTIONS: Options = {
     **PATIENT_CONNECT,
     # Unanswered heartbeats make a member try other paths, so pings only free dead connections. A
     # node that stalls for some seconds must not have to repeat all handshakes afterwards.
-    "grpc.keepalive_time_ms": 10_000,
+    # A ping costs a third as much as a heartbeat. The node would send its own after 20 s.
+    "grpc.keepalive_time_ms": 18_000,
     "grpc.keepalive_timeout_ms": 10_000,
     "grpc.http2.ping_timeout_ms": 10_000,
     # Otherwise gRPC follows each reply with a ping to estimate the bandwidth-delay product, which

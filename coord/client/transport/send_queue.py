@@ -71,7 +71,8 @@ class _Waiting:
     dropped_s: float = -inf
     """When a primary was last found to be too late."""
     is_short: bool = False
-    """Whether any primary is short of time. Otherwise the others get every second turn."""
+    """Whether any primary is short of time, or just was. Otherwise the others get every second
+    turn."""
     others_next: bool = False
 
     def __bool__(self) -> bool:
@@ -80,6 +81,10 @@ class _Waiting:
     def all(self) -> list[Sender]:
         first = (sender for _, ticket, sender in self.primaries if ticket == sender.ticket)
         return [*first, *self.others]
+
+    def with_lease(self, now_s: float) -> list[Sender]:
+        valid = (sender for sender in self.all() if sender.deadline_s > now_s)
+        return sorted(valid, key=lambda sender: sender.deadline_s)
 
     def add_primary(self, sender: Sender, now_s: float) -> None:
         """By deadline alone, all primaries would run short together, and stopping the first would
@@ -91,7 +96,10 @@ class _Waiting:
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
     def check_time(self, now_s: float) -> None:
-        self.is_short = any(one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries)
+        self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
+        self.is_short = now_s < self.dropped_s + STALLED_S or any(
+            one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries
+        )
 
     def pop(self, now_s: float, answer_s: float) -> Sender | None:
         self.others_next = not (self.others_next or self.is_short)
@@ -101,7 +109,7 @@ class _Waiting:
                 if sender.deadline_s - now_s > min(1.5 * answer_s, sender.lease_s / 3):
                     return sender
                 self.others[sender], self.dropped_s = None, now_s
-        return self.others.popitem(last=False)[0] if self.others else None
+        return self.others.popitem(last=False)[0] if self.others and not self.is_short else None
 
 
 @dataclass(eq=False, slots=True)
@@ -122,9 +130,8 @@ class _Node:
     def is_silent(self, at_s: float) -> bool:
         return at_s > self.silent_since_s + max(SILENT_S, 2 * min(self.answer_s, SILENT_S))
 
-    @property
-    def is_full(self) -> bool:
-        served = self.members - len(self.waiting.others)
+    def is_full(self, *, limited: bool) -> bool:
+        served = self.members - limited * len(self.waiting.others)
         return len(self.unanswered) >= max(UNANSWERED_MIN, self.share * served)
 
 
@@ -170,7 +177,7 @@ class SendQueue:
         must_wait = self.serves(sender) and (
             (waiting.primaries if primary else waiting)
             or self._has_failed(node)
-            or (node.is_full and self._is_limited(node))
+            or ((left_s <= 0 or self._is_limited(node)) and node.is_full(limited=True))
         )
         if sender.has_turn or not must_wait:
             node.unanswered[sender], sender.ticket = now_s, 0
@@ -251,14 +258,15 @@ class SendQueue:
 
     # Turns.
 
-    def _give_turns(self, node: _Node, at_least: int = 0) -> None:
-        while at_least > 0 or not node.is_full:
+    def _give_turns(self, node: _Node) -> None:
+        while node.waiting and not node.is_full(limited=self._is_limited(node)):
             if (sender := node.waiting.pop(self._loop.time(), node.answer_s)) is None:
                 return
-            at_least -= 1
             self._give_turn(sender)
 
     def _give_turn(self, sender: Sender) -> None:
+        if sender.node is not None:
+            sender.node.waiting.others.pop(sender, None)
         sender.ticket, sender.has_turn = 0, True
         try:
             sender.wake()
@@ -271,18 +279,23 @@ class SendQueue:
             self._loop.call_later(POLL_S, self._poll)
 
     def _poll(self) -> None:
-        self._polling = False
+        self._polling, now_s = False, self._loop.time()
         for node in list(self._nodes.values()):
             if self._has_failed(node):
-                self._leave([*node.unanswered, *node.waiting.all()], inf)
-            elif node.answer_s > max(SILENT_S, 2 * self._fastest(self._nodes)[0]):
-                self._leave(node.waiting.all(), node.answer_s)
+                # After a stall, the nodes need different times for their backlogs.
+                is_sure = now_s > max(self._answering_since_s, node.silent_since_s) + STALLED_S
+                senders = [*node.unanswered, *node.waiting.all()]
+                self._leave([one for one in senders if is_sure or one.deadline_s > now_s], inf)
+            elif node.answer_s > max(2 * SILENT_S, 2 * self._fastest(self._nodes)[0]):
+                self._leave(node.waiting.with_lease(now_s), node.answer_s)
             if node.waiting:
                 self._poll_later()
                 self._load.keep_measuring()
-                node.waiting.check_time(self._loop.time())
-                extra = 0 if self._is_limited(node) else ceil(DRAIN_SHARE * node.members)
-                self._give_turns(node, extra)
+                node.waiting.check_time(now_s)
+                if not self._is_limited(node):
+                    for one in node.waiting.with_lease(now_s)[: ceil(DRAIN_SHARE * node.members)]:
+                        self._give_turn(one)
+                self._give_turns(node)
 
     def _leave(self, senders: list[Sender], slow_s: float) -> None:
         """Moves them to a node that answers in half of that time."""

@@ -58,7 +58,7 @@ RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
 """New progress is evaluated after this delay, so that busy members cause few passes."""
-VACANCIES_PER_PASS, VACANCIES_PAUSE_MS = 2, 100
+VACANCIES_PAUSE_MS = 100
 """The pace at which a busy leader ends the sessions of owners that have no successor. Each costs as
 much as several heartbeats, so one wave of expiries would otherwise cause the next."""
 GROUPS_PER_PASS = 50
@@ -337,7 +337,6 @@ class Planner:
                 standbys.append(Ending(handle=handle, cause=Cause.EXPIRED, renewed_index=index))
         decisions: list[Decision] = []
         self._more_expired = False
-        vacancies = 0
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
@@ -345,7 +344,7 @@ class Planner:
                 member.session in view.state.sessions and member.session not in expired
                 for member in view.state.members[name].values()
             ):
-                if (vacancies := vacancies + 1) > VACANCIES_PER_PASS:
+                if now_ms < self._expire_from_ms:
                     continue
                 self._expire_from_ms = MonoMs(now_ms + VACANCIES_PAUSE_MS)
                 self._wake_at(self._expire_from_ms, name)

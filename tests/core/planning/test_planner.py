@@ -402,5 +402,5 @@ def test_a_busy_leader_spreads_only_the_expiries_that_no_successor_waits_for(clu
     cluster.advance_ms(1100, alive=["b"])
     assert cluster.primary() == "b"
     assert (len(cluster.state.sessions) > 10) == busy
-    cluster.advance_ms(1500, alive=["b"])
+    cluster.advance_ms(2500, alive=["b"])
     assert len(cluster.state.sessions) == 1

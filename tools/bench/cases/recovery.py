@@ -12,8 +12,9 @@ is repeated on new clusters, and reports the worst.
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from statistics import median_low
 from typing import Any, NamedTuple
 
 from coord.daemon.local import LocalCluster
@@ -122,13 +123,19 @@ async def run_starved(
     with starvation.one_core():
         async with start_nodes(system) as (cluster, stack):
             members = make(cluster, system.lease_ms, stack)
+            loads: list[tuple[int, int]] = []
+
+            async def set_load() -> None:
+                """Again before each fault, because a shared host's speed changes."""
+                loads.append((await starvation.set_load(cluster, members, percent), members.count))
+
             try:
-                found["cpu_percent"] = await starvation.add_members(cluster, members, percent)
-                found |= await run_faults(system, cluster, members, list(FAULTS))
+                found |= await run_faults(system, cluster, members, list(FAULTS), set_load)
                 if isinstance(members, SdkMembers):
+                    await set_load()
                     stall = await run_stall(cluster, members, lease_s)
                     found["recover_leases"] = stall["recover_leases"]
-                await members.reconnect()
+                await set_load()
                 since_s, pids = time.monotonic(), starvation.all_pids(cluster, members)
                 await starvation.take_half_of_cpu(pids, HALF_CPU_LEASES * lease_s)
                 found["half_cpu_kept"] = round(members.kept_since(since_s) / members.count, 2)
@@ -138,7 +145,9 @@ async def run_starved(
                 found["failed"] = error.message
                 if found["roles_lost"] is None:
                     found["roles_lost"] = members.lost
-            found["members"] = members.count
+            found["loads"] = loads
+            found["cpu_percent"] = median_low(used for used, _ in loads) if loads else None
+            found["members"] = median_low([count for _, count in loads] or [members.count])
     print_progress(f"starved: {found}")
     return found
 
@@ -152,7 +161,11 @@ def worst_of(runs: Sequence[Mapping[str, Any]]) -> dict[str, object]:
 
 
 async def run_faults(
-    system: System, cluster: LocalCluster, members: Members, faults: Sequence[str]
+    system: System,
+    cluster: LocalCluster,
+    members: Members,
+    faults: Sequence[str],
+    prepare: Callable[[], Awaitable[None]] | None = None,
 ) -> dict[str, object]:
     """`roles_lost` counts from the first join on, and so also between the faults."""
     trials: dict[str, list[dict[str, int]]] = {}
@@ -160,7 +173,7 @@ async def run_faults(
     await members.settle()
     await asyncio.sleep(lease_s)
     for name in faults:
-        await members.reconnect()
+        await (prepare or members.reconnect)()
         trial = await run_fault(cluster, members, FAULTS[name], lease_s)
         trials.setdefault(name, []).append(trial)
         print_progress(f"lease {lease_s:g} s, {FAULTS[name].title}: {trial}")

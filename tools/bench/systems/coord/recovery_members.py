@@ -3,7 +3,8 @@
 With TLS they share no connection, like members on different hosts.
 Counts are printed when they change.
 
-Arguments: FIRST MEMBERS JOINING_S. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
+Arguments: FIRST STEP FILE. Of as many members as FILE says at any time, it runs those with the
+numbers FIRST, FIRST + STEP and so on. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
 """
 
 import asyncio
@@ -13,12 +14,16 @@ import os
 import sys
 import time
 from dataclasses import asdict, dataclass, field
+from pathlib import Path
 
 import uvloop
 
 import coord
 
 REPORT_S = 0.1
+
+running: dict[str, asyncio.Task[None]] = {}
+"""By group, without the members that were told to leave."""
 
 
 @dataclass
@@ -36,8 +41,9 @@ class Counts:
 
     def demoted(self, grant: coord.Grant) -> None:
         self.primaries -= 1
-        self.lost += 1
-        self.losers.append(grant.group)
+        if grant.group in running:
+            self.lost += 1
+            self.losers.append(grant.group)
 
     async def report(self) -> None:
         printed = None
@@ -60,16 +66,19 @@ async def run_member(number: int, counts: Counts) -> None:
         await asyncio.Event().wait()
 
 
-async def main(first: int, members: int, joining_s: float) -> None:
+async def main(first: int, step: int, file: Path) -> None:
     gc.disable()  # A collection would delay all members at once.
-    counts, loop = Counts(), asyncio.get_running_loop()
+    counts = Counts()
     async with asyncio.TaskGroup() as group:
         group.create_task(counts.report())
-        started_s = loop.time()
-        for number in range(members):
-            await asyncio.sleep(started_s + joining_s * number / members - loop.time())
-            group.create_task(run_member(first + number, counts))
+        while True:
+            wanted = range(first, int(file.read_text()), step)  # noqa: ASYNC240
+            for number in wanted[len(running) :]:
+                running[f"group-{number}"] = group.create_task(run_member(number, counts))
+            while len(running) > len(wanted):
+                running.popitem()[1].cancel()
+            await asyncio.sleep(2 * REPORT_S)
 
 
 if __name__ == "__main__":
-    uvloop.run(main(int(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3])))
+    uvloop.run(main(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3])))
