@@ -6,7 +6,7 @@ A late loop with few members is not overloaded in this sense: fewer heartbeats w
 
 import asyncio
 from collections.abc import AsyncIterator, Hashable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import exp, inf
 from typing import Final
 from weakref import WeakValueDictionary
@@ -35,7 +35,7 @@ class LoadMeter:
         self._since_s = self._crowded_until_s = self._busy_until_s = -inf
         self.crowded = False
         """Whether the loop has had many streams lately."""
-        self._late_s = 0.0
+        self.late_s = 0.0
         """How late the loop runs a timer, as a moving average."""
         self.handled_s = self._own_share = 0.0
         """Members add the time in which they handle messages."""
@@ -49,12 +49,12 @@ class LoadMeter:
 
     @property
     def overloaded(self) -> bool:
-        return self._late_s > LATE_S
+        return self.late_s > LATE_S
 
     @property
-    def overloaded_by_members(self) -> bool:
-        """Otherwise the application makes the loop late, and fewer heartbeats would not help."""
-        return self.overloaded and self._own_share > OWN_SHARE_MIN
+    def slowed_by_members(self) -> bool:
+        """Whether it is nearly overloaded now, and not because of the application's own work."""
+        return self.late_s > LATE_S / 2 and self._own_share > OWN_SHARE_MIN
 
     @property
     def busy(self) -> bool:
@@ -86,20 +86,22 @@ class LoadMeter:
             async with self._turns:
                 end_s = loop.time() + ADMIT_GAP_MAX_S
                 self.keep_measuring()
-                await asyncio.sleep(ADMIT_GAP_S + 2 * self._late_s)
+                await asyncio.sleep(ADMIT_GAP_S + 2 * self.late_s)
                 while self.overloaded and loop.time() < end_s:  # noqa: ASYNC110
                     await asyncio.sleep(PROBE_S)
 
     @asynccontextmanager
-    async def connecting(self) -> AsyncIterator[None]:
+    async def connecting(self, wait_s: float) -> AsyncIterator[None]:
         """For a new member's handshakes, which cost as much as dozens of heartbeats. A busy loop
-        lets one member at a time make them."""
-        if self.busy:
-            async with self._connecting:
-                if self.busy:
-                    yield
-                    return
-        yield
+        lets one member at a time make them, unless it has waited for `wait_s`."""
+        async with AsyncExitStack() as turn:
+            if self.busy:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(wait_s):
+                        await turn.enter_async_context(self._connecting)
+            if not self.busy:
+                await turn.aclose()
+            yield
 
     def _probe(self, due_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -108,13 +110,13 @@ class LoadMeter:
         self.crowded = due_s < self._crowded_until_s
         if self.crowded:
             weight = 1 - exp(-(PROBE_S + late_s) / SMOOTHING_S)
-            self._late_s += weight * (min(late_s, 4 * LATE_S) - self._late_s)
+            self.late_s += weight * (min(late_s, 4 * LATE_S) - self.late_s)
             self._own_share += weight * (min(1, handled_s / (PROBE_S + late_s)) - self._own_share)
-            if self._late_s > LATE_S / 2:
+            if self.late_s > LATE_S / 2:
                 self._busy_until_s = now_s + WINDOW_S
             loop.call_later(PROBE_S, self._probe, now_s + PROBE_S)
         else:
-            self._late_s = 0.0
+            self.late_s = 0.0
 
 
 _meters: WeakValueDictionary[int, LoadMeter] = WeakValueDictionary()

@@ -28,7 +28,7 @@ async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
     meter = LoadMeter()
     await be_late(meter, STREAMS_MIN, turns=4)
     assert meter.overloaded
-    assert not meter.overloaded_by_members
+    assert not meter.slowed_by_members
     waiting = asyncio.gather(*(meter.admit() for _ in range(8)))
     await be_late(meter, STREAMS_MIN, turns=6)
     assert not waiting.done()

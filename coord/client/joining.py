@@ -144,7 +144,7 @@ class Joiner:
 
     async def _identify(self, timeout_ms: int) -> None:
         if self._pool.cluster.must_ask:
-            async with self._streams.load.connecting():
+            async with self._streams.load.connecting(timeout_ms / 1000):
                 if not self._leaving():
                     await self._pool.identify(timeout_ms / 2000)
 

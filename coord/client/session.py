@@ -657,7 +657,7 @@ class LeaseTracker:
             return True
         margin_ms = self._stop_margin_ms() if self._terms else 0
         left_ms = (self._deadline or self._opened_at + self.lease_ms) - now - margin_ms
-        works = bool(self._terms or self.stopping) and left_ms > 0
+        works = bool(self._terms or self._offered or self.stopping) and left_ms > 0
         return self.take_turn(left_ms, self.lease_ms - margin_ms, works)
 
     def _due(self, now: MemberMs) -> list[Action]:

@@ -335,7 +335,8 @@ class Coordinator:
     def report(self) -> peer_pb2.NodeReport:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
         report.node = self.name
-        self._replica.leader.busy = any(one.busy_with_members for one in (report, *self.nodes()))
+        busy = [one.busy_with_members for one in self.nodes()]
+        self._replica.leader.busy = report.busy_with_members or 2 * sum(busy) > len(busy)
         report.snapshot_problem = self._replica.snapshot_problem
         report.streams = len(self._waiters.streams)
         self.state_check.add_to_report(report)

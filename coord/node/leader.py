@@ -152,7 +152,7 @@ class Leader:
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
         self.busy = False
-        """Whether any node can hardly keep up with its members."""
+        """Whether this node, or most nodes, can hardly keep up with the members."""
         self._renewed_ms = 0
         self._output = LeaderOutput()
         self._probes: dict[Handle, Probe] = {}

@@ -60,7 +60,7 @@ class World:
 
     def __init__(self, monkeypatch, apart_ms=8):
         monkeypatch.setattr(send_queue, "asyncio", SimpleNamespace(get_running_loop=lambda: self))
-        self.now = self.free_at = self.sent = 0
+        self.now = self.free_at = self.sent = self.late_s = 0
         self.per_second, self.latency_ms, self.frozen, self.overloaded = 200, 50, "", False
         self.events, self.order, self.queue = [], itertools.count(), SendQueue(self)
         self.members = [Member(self, "abc"[number % 3]) for number in range(120)]
@@ -72,7 +72,7 @@ class World:
         return self.now / 1000
 
     @property
-    def overloaded_by_members(self):
+    def slowed_by_members(self):
         return self.overloaded
 
     def keep_measuring(self):
@@ -122,7 +122,7 @@ def test_a_long_way_to_overloaded_nodes_costs_no_role_while_their_capacity_suffi
     assert world.primaries == 120
 
 
-@pytest.mark.parametrize(("per_second", "kept"), [(60, 120), (50, 70), (40, 40)])
+@pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 55), (40, 40)])
 def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
     world.per_second, world.overloaded = per_second, True
     world.run(30)

@@ -17,16 +17,16 @@ FIRST_MEMBERS = 100
 TOLERANCE = 6
 """By how many points the load may be above its target."""
 STEPS_MAX = 10
-MEASURE_S = 4
+MEASURE_S = 3
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
 
 
 @contextmanager
-def one_core() -> Iterator[None]:
+def on_cores(chosen: set[int]) -> Iterator[None]:
     """For this thread and the processes that it starts."""
     cores = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, {max(cores)})
+    os.sched_setaffinity(0, chosen)
     try:
         yield
     finally:
@@ -40,26 +40,26 @@ def all_pids(cluster: LocalCluster, members: Members) -> list[int]:
 async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int:
     """Adds or removes members until they and the nodes steadily use this much of a core. Returns
     how much they use, which is less if the system loses roles under the steady load."""
-    steps_max = 2 if members.count else STEPS_MAX  # Later calls only follow the host's speed.
-    if not members.count:
-        await members.add(FIRST_MEMBERS)
+    await members.add(FIRST_MEMBERS)
     for step in count(1):
         await members.settle()
         await members.reconnect()
-        lost, used = members.lost, await _used_percent(all_pids(cluster, members))
+        lost, used = members.lost, await used_percent(all_pids(cluster, members))
+        if used >= 0.85 * percent:  # A shared host's speed changes from second to second.
+            used = (used + 2 * await used_percent(all_pids(cluster, members), 2 * MEASURE_S)) // 3
         print_progress(f"{members.count} members: {used} % of a core")
         not_above = used <= percent + TOLERANCE or members.count <= FIRST_MEMBERS
-        if members.lost > lost or step == steps_max or (used >= percent and not_above):
+        if members.lost > lost or (used >= percent and (not_above or step >= STEPS_MAX)):
             break
-        growth = min(2, (0.5 if steps_max == 2 else 0.8) * ((percent + 2) / max(used, 1) - 1))
+        growth = min(2, 0.8 * ((percent + 2) / max(used, 1) - 1))
         # A join costs as much as 30 heartbeats, and must not itself cause an overload.
         await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
     return used
 
 
-async def _used_percent(pids: Sequence[int]) -> int:
+async def used_percent(pids: Sequence[int], seconds: float = MEASURE_S) -> int:
     before_ms, before_s = sum(map(cpu_ms, pids)), time.monotonic()
-    await asyncio.sleep(MEASURE_S)
+    await asyncio.sleep(seconds)
     return round((sum(map(cpu_ms, pids)) - before_ms) / (time.monotonic() - before_s) / 10)
 
 

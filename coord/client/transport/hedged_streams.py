@@ -11,6 +11,7 @@ from coord.api.v1 import member_pb2
 from coord.client.transport import hedging
 from coord.client.transport.path_search import NEVER_MS, PathSearch
 from coord.client.transport.paths import Paths, StreamPath
+from coord.client.transport.send_queue import LEASE_MIN_MS
 from coord.client.transport.stream import GrpcStream, SessionStream, StreamFactory
 from coord.errors import CoordError
 from coord.interfaces import MemberMs
@@ -80,7 +81,8 @@ class HedgedStreams:
     def take_turn(self, left_ms: int, lease_ms: int, primary: bool) -> bool:
         """See `SendQueue.take_turn`. Members that share a stream have one message for all."""
         main = self._paths.main
-        if main is None or not isinstance(main.stream, GrpcStream):
+        if main is None or not isinstance(main.stream, GrpcStream) or lease_ms < LEASE_MIN_MS:
+            self._paths.leave_queue()
             return True
         return self._paths.queue.take_turn(
             self._paths.sender,

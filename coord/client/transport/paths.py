@@ -68,7 +68,7 @@ class Paths:
 
     @cached_property
     def queue(self) -> SendQueue:
-        return SendQueue.of_members()
+        return SendQueue.of_members(str(self._pool.endpoints.cluster.identity))
 
     @property
     def takes_turns(self) -> bool:

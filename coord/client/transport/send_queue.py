@@ -36,6 +36,13 @@ DRAIN_SHARE: Final = 0.07
 """After an overload, this share of the members may send at each poll, whatever is unanswered."""
 SILENT_S: Final = 0.4
 """A node that answers none of many members for this long is not merely busy."""
+LEASE_MIN_MS: Final = 1500
+"""Members with a shorter lease cannot wait that long, and do not use the queue."""
+JUNIOR_LEASES: Final = 20
+PREFERRED_SHARE: Final = 0.42
+"""Once time is short, these primaries keep a reserve for a further loss of capacity."""
+SHORT_S: Final = 4.0
+"""Time counts as short for this long after a primary was too late."""
 STALLED_S: Final = 1.8
 """After this much silence, further heartbeats would only add to the node's backlog."""
 
@@ -56,6 +63,8 @@ class Sender:
     has_turn: bool = False
     rank: float = 0
     """Spread evenly from 0 to 1."""
+    lost_s: float = -inf
+    """When it was last without a lease."""
     deadline_s: float = 0
     lease_s: float = 0
 
@@ -90,14 +99,17 @@ class _Waiting:
         """By deadline alone, all primaries would run short together, and stopping the first would
         take the time that the rest need. So the longer the queue lasts, the more their rank counts.
         """
-        if not self.primaries and now_s > self.dropped_s + sender.lease_s:
+        if not self.primaries and now_s > self.dropped_s + SHORT_S:
             self.since_s = now_s
-        lead_s = sender.rank * min(now_s - self.since_s, sender.lease_s / 4)
+        # One that has lost its role already must not take the place of one that has not.
+        rank = sender.rank - (now_s < sender.lost_s + JUNIOR_LEASES * sender.lease_s)
+        rank += rank > 1 - PREFERRED_SHARE and self.is_short
+        lead_s = rank * min(now_s - self.since_s, sender.lease_s / 4)
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
     def check_time(self, now_s: float) -> None:
         self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
-        self.is_short = now_s < self.dropped_s + STALLED_S or any(
+        self.is_short = now_s < self.dropped_s + SHORT_S or any(
             one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries
         )
 
@@ -108,8 +120,13 @@ class _Waiting:
             if ticket == sender.ticket:
                 if sender.deadline_s - now_s > min(1.5 * answer_s, sender.lease_s / 3):
                     return sender
-                self.others[sender], self.dropped_s = None, now_s
-        return self.others.popitem(last=False)[0] if self.others and not self.is_short else None
+                self.others[sender] = None
+                if sender.deadline_s > now_s - SILENT_S:  # Otherwise an outage was the cause.
+                    self.dropped_s = now_s
+        for sender in self.others:
+            if not self.is_short or sender.deadline_s - now_s > answer_s:
+                return sender
+        return None
 
 
 @dataclass(eq=False, slots=True)
@@ -127,16 +144,13 @@ class _Node:
     silent_since_s: float = inf
     overloaded: bool = False
 
-    def is_silent(self, at_s: float) -> bool:
-        return at_s > self.silent_since_s + max(SILENT_S, 2 * min(self.answer_s, SILENT_S))
-
     def is_full(self, *, limited: bool) -> bool:
         served = self.members - limited * len(self.waiting.others)
         return len(self.unanswered) >= max(UNANSWERED_MIN, self.share * served)
 
 
 class SendQueue:
-    """One for each event loop. It holds each member at most once, and only if there are many."""
+    """One for each event loop and cluster. It holds each member at most once."""
 
     def __init__(self, load: LoadMeter) -> None:
         self._loop = asyncio.get_running_loop()
@@ -149,8 +163,8 @@ class SendQueue:
         self._polling = False
 
     @staticmethod
-    def of_members() -> "SendQueue":
-        key = id(asyncio.get_running_loop())
+    def of_members(cluster: str) -> "SendQueue":
+        key = id(asyncio.get_running_loop()), cluster
         return _queues.setdefault(key, SendQueue(LoadMeter.of_members()))
 
     def serves(self, sender: Sender) -> bool:
@@ -165,6 +179,10 @@ class SendQueue:
         node, now_s = self._nodes[endpoint], self._loop.time()
         waiting = node.waiting
         sender.deadline_s, sender.lease_s = now_s + left_s, lease_s
+        if left_s <= 0:
+            sender.lost_s = now_s
+        if not node.members and now_s > node.silent_since_s + STALLED_S:
+            node.silent_since_s = inf  # It may have restarted since its last member left.
         if sender.node is not node:
             self.remove(sender)
             sender.node, sender.rank = node, sender.rank or next(self._ranks) % 1
@@ -221,7 +239,7 @@ class SendQueue:
     def all_silent(self) -> bool:
         now_s = self._loop.time()
         used = [node for node in self._nodes.values() if node.members]
-        return len(used) > 1 and all(node.is_silent(now_s) for node in used)
+        return len(used) > 1 and all(self._is_silent(node, now_s) for node in used)
 
     def needs_search(self, sender: Sender, waited_s: float) -> bool:
         """Whether further paths are worth trying for a heartbeat that has waited this long. That is
@@ -230,15 +248,20 @@ class SendQueue:
         if node is None or not (sender.ticket or sender in node.unanswered):
             return True
         self._poll_later()
-        if node.is_silent(self._heard_s):
+        if self._is_silent(node, self._heard_s):
             return self._fastest(sender.spares())[0] == inf
         overtaken = node.answered_up_to_s > now_s - waited_s + max(node.answer_s, POLL_S)
-        return overtaken or node.is_silent(now_s)
+        return overtaken or self._is_silent(node, now_s)
+
+    def _is_silent(self, node: _Node, at_s: float) -> bool:
+        """A heartbeat and its answer need several turns of this loop, and each may be late."""
+        usual_s = max(SILENT_S, 2 * min(node.answer_s, SILENT_S)) + 8 * self._load.late_s
+        return at_s > node.silent_since_s + usual_s
 
     def _has_failed(self, node: _Node) -> bool:
         """Whether others answer and it does not. After an election, one is always the first."""
         settled = self._loop.time() > self._answering_since_s + SILENT_S / 2
-        return settled and node.is_silent(self._heard_s)
+        return settled and self._is_silent(node, self._heard_s)
 
     def _fastest(self, endpoints: Iterable[str]) -> tuple[float, str]:
         """The usual time for an answer, at the fastest of these nodes that are answering."""
@@ -248,13 +271,13 @@ class SendQueue:
             for name in endpoints
             if (node := self._nodes.get(name))
             and node.heard_s > since_s
-            and not node.is_silent(now_s)
+            and not self._is_silent(node, now_s)
         )
         return min(times, default=(inf, ""))
 
     def _is_limited(self, node: _Node) -> bool:
-        stalled = self._loop.time() > node.silent_since_s + STALLED_S
-        return self._load.overloaded_by_members or node.overloaded or stalled
+        is_stalled = self._loop.time() > node.silent_since_s + STALLED_S
+        return self._load.slowed_by_members or (self.all_silent if is_stalled else node.overloaded)
 
     # Turns.
 
@@ -293,6 +316,7 @@ class SendQueue:
                 self._load.keep_measuring()
                 node.waiting.check_time(now_s)
                 if not self._is_limited(node):
+                    node.waiting.dropped_s = -inf
                     for one in node.waiting.with_lease(now_s)[: ceil(DRAIN_SHARE * node.members)]:
                         self._give_turn(one)
                 self._give_turns(node)
@@ -308,5 +332,5 @@ class SendQueue:
                 self._give_turn(sender)  # It then searches for a path as usual.
 
 
-_queues: WeakValueDictionary[int, SendQueue] = WeakValueDictionary()
-"""By the id of the loop, which a queue keeps alive."""
+_queues: WeakValueDictionary[tuple[int, str], SendQueue] = WeakValueDictionary()
+"""By the id of the loop, which a queue keeps alive, and the cluster."""

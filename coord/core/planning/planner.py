@@ -12,7 +12,7 @@ number of groups.
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -61,6 +61,7 @@ REPORT_DELAY_MS = 50
 VACANCIES_PAUSE_MS = 100
 """The pace at which a busy leader ends the sessions of owners that have no successor. Each costs as
 much as several heartbeats, so one wave of expiries would otherwise cause the next."""
+VACANCY_LEASES_MAX = 15
 GROUPS_PER_PASS = 50
 """Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
 proposes the decisions."""
@@ -340,10 +341,7 @@ class Planner:
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
-            if view.busy and not any(
-                member.session in view.state.sessions and member.session not in expired
-                for member in view.state.members[name].values()
-            ):
+            if view.busy and _can_wait(view, due[0][0], expired):
                 if now_ms < self._expire_from_ms:
                     continue
                 self._expire_from_ms = MonoMs(now_ms + VACANCIES_PAUSE_MS)
@@ -607,3 +605,14 @@ def _describe_grants(view: View, command: Transfer) -> str:
         parts.append(f"slot {grant.slot} to {session.member if session else 'its next session'}")
     more = f" and {len(command.grants) - 8} more" if len(command.grants) > 8 else ""
     return ", ".join(parts) + more
+
+
+def _can_wait(view: View, owner: Handle, expired: Container[Handle]) -> bool:
+    """Whether nobody is known to wait for the end of this session, and it is not long overdue."""
+    session, live = view.state.sessions[owner], view.state.sessions
+    others = (member.session for member in view.state.members[session.group].values())
+    return (
+        not session.lock
+        and view.leases.silent_ms(owner) < VACANCY_LEASES_MAX * session.ttl_ms
+        and not any(other in live and other not in expired for other in others)
+    )

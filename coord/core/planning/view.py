@@ -38,7 +38,7 @@ class View:
     """The cluster's time."""
     timeline: Timeline = WITHOUT_STEPS
     busy: bool = False
-    """Whether any node can hardly keep up with its members."""
+    """Whether the leader, or most nodes, can hardly keep up with the members."""
 
     def age_ms(self, at_ms: WallMs) -> int:
         return self.timeline.age_ms(at_ms, self.wall_ms)

@@ -11,10 +11,10 @@ is repeated on new clusters, and reports the worst.
 """
 
 import asyncio
+import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from statistics import median_low
 from typing import Any, NamedTuple
 
 from coord.daemon.local import LocalCluster
@@ -55,8 +55,10 @@ FAULTS = {
 STARVED_ROWS: Mapping[str, tuple[str, Callable[[list[float]], float]]] = {
     "members": ("primaries", min),
     "cpu_percent": ("steady load, in % of the core", min),
+    "roles_lost_joining": ("roles lost while members were added", max),
     "roles_lost": ("roles lost in four faults of one node", max),
     "recover_leases": ("leases until all are primary after a stall", max),
+    "later_cpu_percent": ("steady load after that, in %", min),
     "half_cpu_kept": ("share that keeps its role on half of the core", min),
     "half_cpu_recover_leases": ("leases until all are primary after that", max),
 }
@@ -120,24 +122,24 @@ async def run_starved(
     """If the members do not recover from a fault, `failed` says so, and later figures are None."""
     found: dict[str, Any] = dict.fromkeys(STARVED_ROWS)
     lease_s = system.lease_ms / 1000
-    with starvation.one_core():
+    cores = os.sched_getaffinity(0)
+    with starvation.on_cores({max(cores)}):
         async with start_nodes(system) as (cluster, stack):
             members = make(cluster, system.lease_ms, stack)
-            loads: list[tuple[int, int]] = []
-
-            async def set_load() -> None:
-                """Again before each fault, because a shared host's speed changes."""
-                loads.append((await starvation.set_load(cluster, members, percent), members.count))
-
             try:
-                found |= await run_faults(system, cluster, members, list(FAULTS), set_load)
+                found["cpu_percent"] = await starvation.set_load(cluster, members, percent)
+                found["roles_lost_joining"] = lost = members.lost
+                found |= await run_faults(system, cluster, members, list(FAULTS))
+                found["roles_lost"] -= lost
                 if isinstance(members, SdkMembers):
-                    await set_load()
                     stall = await run_stall(cluster, members, lease_s)
                     found["recover_leases"] = stall["recover_leases"]
-                await set_load()
-                since_s, pids = time.monotonic(), starvation.all_pids(cluster, members)
-                await starvation.take_half_of_cpu(pids, HALF_CPU_LEASES * lease_s)
+                await members.reconnect()
+                pids = starvation.all_pids(cluster, members)
+                found["later_cpu_percent"] = await starvation.used_percent(pids)
+                since_s = time.monotonic()
+                with starvation.on_cores(cores - {max(cores)} or cores):
+                    await starvation.take_half_of_cpu(pids, HALF_CPU_LEASES * lease_s)
                 found["half_cpu_kept"] = round(members.kept_since(since_s) / members.count, 2)
                 if isinstance(members, SdkMembers):
                     found["half_cpu_recover_leases"] = await time_recovery(members, lease_s)
@@ -145,9 +147,7 @@ async def run_starved(
                 found["failed"] = error.message
                 if found["roles_lost"] is None:
                     found["roles_lost"] = members.lost
-            found["loads"] = loads
-            found["cpu_percent"] = median_low(used for used, _ in loads) if loads else None
-            found["members"] = median_low([count for _, count in loads] or [members.count])
+            found["members"] = members.count
     print_progress(f"starved: {found}")
     return found
 
@@ -161,11 +161,7 @@ def worst_of(runs: Sequence[Mapping[str, Any]]) -> dict[str, object]:
 
 
 async def run_faults(
-    system: System,
-    cluster: LocalCluster,
-    members: Members,
-    faults: Sequence[str],
-    prepare: Callable[[], Awaitable[None]] | None = None,
+    system: System, cluster: LocalCluster, members: Members, faults: Sequence[str]
 ) -> dict[str, object]:
     """`roles_lost` counts from the first join on, and so also between the faults."""
     trials: dict[str, list[dict[str, int]]] = {}
@@ -173,7 +169,7 @@ async def run_faults(
     await members.settle()
     await asyncio.sleep(lease_s)
     for name in faults:
-        await (prepare or members.reconnect)()
+        await members.reconnect()
         trial = await run_fault(cluster, members, FAULTS[name], lease_s)
         trials.setdefault(name, []).append(trial)
         print_progress(f"lease {lease_s:g} s, {FAULTS[name].title}: {trial}")
