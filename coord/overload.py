@@ -32,7 +32,7 @@ class LoadMeter:
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self._loop = loop
         self._streams: set[Hashable] = set()
-        self._since_s = self._crowded_until_s = self._busy_until_s = -inf
+        self._since_s = self._crowded_until_s = self._busy_until_s = self._queued_until_s = -inf
         self.crowded = False
         """Whether the loop has had many streams lately."""
         self.late_s = 0.0
@@ -49,12 +49,14 @@ class LoadMeter:
 
     @property
     def overloaded(self) -> bool:
-        return self.late_s > LATE_S
+        return self.late_s > LATE_S or (
+            self.crowded and asyncio.get_running_loop().time() < self._queued_until_s
+        )
 
     @property
     def slowed_by_members(self) -> bool:
-        """Whether it is nearly overloaded now, and not because of the application's own work."""
-        return self.late_s > LATE_S / 2 and self._own_share > OWN_SHARE_MIN
+        """Whether it is late, and not because of the application's own work."""
+        return self.late_s > LATE_S and self._own_share > OWN_SHARE_MIN
 
     @property
     def busy(self) -> bool:
@@ -70,6 +72,10 @@ class LoadMeter:
         # In overload, few streams may get a turn.
         if len(self._streams) >= (STREAMS_MIN // 4 if self.overloaded else STREAMS_MIN):
             self.keep_measuring()
+
+    def primaries_wait(self) -> None:
+        """Holding their heartbeats back keeps the loop on time, but leaves no room for more."""
+        self._queued_until_s = self._busy_until_s = asyncio.get_running_loop().time() + WINDOW_S
 
     def keep_measuring(self) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -99,6 +105,7 @@ class LoadMeter:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(wait_s):
                         await turn.enter_async_context(self._connecting)
+                        await self.admit()
             if not self.busy:
                 await turn.aclose()
             yield

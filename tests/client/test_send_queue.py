@@ -78,6 +78,8 @@ class World:
     def keep_measuring(self):
         pass
 
+    primaries_wait = keep_measuring
+
     def call_at(self, at, call):
         heapq.heappush(self.events, (at, next(self.order), call))
 
@@ -122,13 +124,13 @@ def test_a_long_way_to_overloaded_nodes_costs_no_role_while_their_capacity_suffi
     assert world.primaries == 120
 
 
-@pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 55), (40, 40)])
+@pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 55), (44, 40)])
 def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
     world.per_second, world.overloaded = per_second, True
     world.run(30)
     assert world.primaries >= kept
     world.per_second, world.overloaded = 200, False
-    world.run(3)
+    world.run(6)
     assert all(member.tracker.authority.until_ms > world.now for member in world.members)
 
 

@@ -33,6 +33,7 @@ from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
 from coord.errors import Conflict, CoordError, OutcomeUnknown, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.logqueue import sdk_logger
+from coord.overload import LoadMeter
 from coord.wire.identity import is_foreign_error
 
 log = sdk_logger("coord.client")
@@ -50,6 +51,8 @@ SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
 BUSY_SURVEY_S = 10.0
 """The timeout of a survey after one that all nodes have received and none has answered."""
+CLOSE_SPREAD_S = 40.0
+"""Closing a channel costs two heartbeats, and a node that dies leaves one to each member."""
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
@@ -339,6 +342,9 @@ class ChannelPool:
 
     def _close_if_unused(self, channel: grpc.aio.Channel) -> None:
         async def close() -> None:
+            is_idle = channel.get_state() is grpc.ChannelConnectivity.IDLE
+            if is_idle and LoadMeter.of_members().crowded:
+                await asyncio.sleep(CLOSE_SPREAD_S * self._rng.fraction())
             await channel.close(UNUSED_CHANNEL_S)
             self._retired.discard(channel)
             self._known_certificates.pop(channel, None)

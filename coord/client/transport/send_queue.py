@@ -40,7 +40,7 @@ LEASE_MIN_MS: Final = 1500
 """Members with a shorter lease cannot wait that long, and do not use the queue."""
 JUNIOR_LEASES: Final = 20
 PREFERRED_SHARE: Final = 0.42
-"""Once time is short, these primaries keep a reserve for a further loss of capacity."""
+"""Once one was too late, these primaries keep a reserve for a further loss of capacity."""
 SHORT_S: Final = 4.0
 """Time counts as short for this long after a primary was too late."""
 STALLED_S: Final = 1.8
@@ -103,7 +103,7 @@ class _Waiting:
             self.since_s = now_s
         # One that has lost its role already must not take the place of one that has not.
         rank = sender.rank - (now_s < sender.lost_s + JUNIOR_LEASES * sender.lease_s)
-        rank += rank > 1 - PREFERRED_SHARE and self.is_short
+        rank += rank > 1 - PREFERRED_SHARE and now_s < self.dropped_s + SHORT_S
         lead_s = rank * min(now_s - self.since_s, sender.lease_s / 4)
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
@@ -159,6 +159,7 @@ class SendQueue:
         self._members = 0
         self._heard_s = self._answering_since_s = -inf
         """The last answer of any node, and the first since all were silent."""
+        self._unlimited_until_s = -inf
         self._tickets, self._ranks = count(1), count(0.618, 0.618)
         self._polling = False
 
@@ -225,6 +226,12 @@ class SendQueue:
             node.share = max(UNANSWERED_SHARE, 1.5 * leases if leases <= ANSWER_MAX_LEASES else 0)
             self._give_turns(node)
 
+    def stream_failed(self) -> None:
+        """A node that dies ends a stream of each member. That makes the loop late for a moment, and
+        heartbeats must not wait for it."""
+        if (now_s := self._loop.time()) > self._unlimited_until_s + SHORT_S:
+            self._unlimited_until_s = now_s + STALLED_S
+
     def remove(self, sender: Sender) -> None:
         if node := sender.node:
             node.members -= 1
@@ -276,6 +283,8 @@ class SendQueue:
         return min(times, default=(inf, ""))
 
     def _is_limited(self, node: _Node) -> bool:
+        if self._loop.time() < self._unlimited_until_s:
+            return False
         is_stalled = self._loop.time() > node.silent_since_s + STALLED_S
         return self._load.slowed_by_members or (self.all_silent if is_stalled else node.overloaded)
 
@@ -315,8 +324,9 @@ class SendQueue:
                 self._poll_later()
                 self._load.keep_measuring()
                 node.waiting.check_time(now_s)
+                if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
+                    self._load.primaries_wait()
                 if not self._is_limited(node):
-                    node.waiting.dropped_s = -inf
                     for one in node.waiting.with_lease(now_s)[: ceil(DRAIN_SHARE * node.members)]:
                         self._give_turn(one)
                 self._give_turns(node)
