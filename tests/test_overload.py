@@ -34,3 +34,17 @@ async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
     assert not waiting.done()
     await asyncio.wait_for(waiting, 30)
     await eventually(lambda: not meter.overloaded and not meter.crowded)
+
+
+async def test_while_primaries_wait_a_new_member_connects_later_but_within_its_timeout():
+    meter, connecting = LoadMeter(), []
+
+    async def connect(wait_s):
+        async with meter.connecting(wait_s):
+            connecting.append(wait_s)
+
+    await connect(60)
+    meter.keep_measuring()
+    meter.primaries_wait()
+    await asyncio.gather(connect(30), connect(0))
+    assert connecting == [60, 0, 30]

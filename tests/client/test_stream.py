@@ -580,3 +580,14 @@ def test_heartbeats_carry_the_roles_mark_until_the_next_session(create):
     member.first.reply(Response(opened=member_pb2.Opened()))
     member.heartbeat()
     assert [one.roles_mark for one in member.first.received] == [7, 0]
+
+
+def test_no_stream_is_opened_while_the_nodes_would_refuse_it_for_lack_of_a_cluster(create):
+    member = create("abc")
+    member.is_asking = True
+    member.first.end()
+    member.run_until(1000)
+    assert len(member.opened) == 1
+    member.is_asking = False
+    member.run_until(1200)
+    assert len(member.opened) == 2
