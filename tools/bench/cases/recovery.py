@@ -238,6 +238,7 @@ def format_table(measurements: Mapping[str, Any]) -> str:
         rows = [
             [title, *(_join(one["runs"], key) for one in systems.values())]
             for key, (title, _) in STARVED_ROWS.items()
+            if key in starved
         ]
         tables.append(format_rows([["on one core", *systems], *rows]))
     return "\n\n".join(tables)
