@@ -88,6 +88,8 @@ class StallMonitor:
         now, meter, margin_ms = self._clock.member_ms(), self._meter, self._margin_ms()
         if not margin_ms or (meter.warned_ms is not None and now - meter.warned_ms < WARN_EVERY_MS):
             return
+        if not meter.has_new_delay(margin_ms):
+            return
         stall = meter.between(now - margin_ms, now)
         if max(stall.within_ms, stall.longest_ms) >= margin_ms / 2:
             meter.warned_ms = now

@@ -552,7 +552,8 @@ class Leader:
             self._retry_ms = 0
         if self.phase is LeaderPhase.COMMITTING:
             self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
-        if self._batch and (now_ms >= self._batch_due_ms or self.planner.expired(self._leases)):
+        expires = bool(self.planner.expired(self._leases))
+        if self._batch and (now_ms >= self._batch_due_ms or expires):
             self._propose_renewals(state, now_ms)
         if self.phase is not LeaderPhase.ACTIVE:
             return
@@ -562,10 +563,10 @@ class Leader:
             self._requests.extend(self._early_opens)
             self._early_opens.clear()
         # A request or an expiry may end an owner's session: log its last progress first.
-        if self._progress.pending and (self._requests or self.planner.expired(self._leases)):
+        if self._progress.pending and (self._requests or expires):
             self._record_progress(state)
         self._checked_ms = self._leases.now_ms
-        if not (self._requests or self._must_plan(state)):
+        if not (self._requests or expires or self._must_plan(state)):
             return
         view = self.view(state)
         self._complete_requests(view, now_ms)
@@ -578,7 +579,7 @@ class Leader:
     def _must_plan(self, state: State) -> bool:
         due_ms = self.planner.next_due_ms()
         is_due = due_ms is not None and due_ms <= self._leases.now_ms
-        return bool(is_due or state.quiet_ms or self.planner.expired(self._leases))
+        return bool(is_due or state.quiet_ms)
 
     def _raise_level(self, state: State, now_ms: int) -> None:
         """Enables the newest rules that all nodes, voting or not, are known to support, and

@@ -32,6 +32,8 @@ log = logging.getLogger("coord.node")
 INTERVAL_S, INTERVAL_FACTOR = 10.0, 200
 """The leader adds a checkpoint at this interval, or after this multiple of the time that the last
 hash took if that is longer: hashing uses at most 0.5 % of a core."""
+BUSY_INTERVAL_S = 300.0
+"""While a node is busy with its members. All nodes hash at once, which delays every renewal."""
 MIN_INTERVAL_S, MIN_INTERVAL_FACTOR = 0.5, 10
 """The same limits for checkpoints that `coordctl verify` requests."""
 CHECKPOINT_LEVEL = 3
@@ -154,7 +156,10 @@ class StateCheck:
     def _is_due(self, elapsed_s: float, cost_s: float) -> bool:
         if self._requested:
             return elapsed_s >= max(MIN_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
-        if any(0 < report.feature_level < CHECKPOINT_LEVEL for report in self._cluster.nodes()):
+        reports = self._cluster.nodes()
+        if elapsed_s < BUSY_INTERVAL_S and any(report.busy_with_members for report in reports):
+            return False
+        if any(0 < report.feature_level < CHECKPOINT_LEVEL for report in reports):
             return elapsed_s >= max(MIXED_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
         return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
 

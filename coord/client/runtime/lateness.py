@@ -55,6 +55,7 @@ class LatenessMeter:
         self._delays: deque[_Delay] = deque(maxlen=DELAYS_KEPT)
         self.warned_ms: MemberMs | None = None
         """When a member last warned of a stall. The loop's other members then need not."""
+        self._examined: set[int] = set()
         self.expect(inf)
 
     def expect(self, wait_s: float) -> None:
@@ -67,7 +68,15 @@ class LatenessMeter:
         """Records the delay so far, if there is one."""
         if delay := self._current_delay():
             self._delays.append(delay)
+            self._examined.clear()
             self.expect(0)
+
+    def has_new_delay(self, period_ms: int) -> bool:
+        """Since any member last asked about a period of this length."""
+        self.record()
+        is_new = period_ms not in self._examined
+        self._examined.add(period_ms)
+        return is_new
 
     def between(self, start_ms: MemberMs, end_ms: MemberMs) -> Stall:
         self.record()  # After a stall, other timers and messages may come before the poll.

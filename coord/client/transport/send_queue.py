@@ -38,11 +38,13 @@ SILENT_S: Final = 0.4
 """A node that answers none of many members for this long is not merely busy."""
 LEASE_MIN_MS: Final = 1500
 """Members with a shorter lease cannot wait that long, and do not use the queue."""
-JUNIOR_LEASES: Final = 20
+LOW_RANK_LEASES: Final = 20
+"""For this long, a member that has lost its lease ranks below all that have not."""
 PREFERRED_SHARE: Final = 0.42
 """Once one was too late, these primaries keep a reserve for a further loss of capacity."""
-SHORT_S: Final = 4.0
-"""Time counts as short for this long after a primary was too late."""
+SHORT_S: Final = 1.0
+"""Once a primary was too late, time counts as short until this long after the overload."""
+STREAM_FAILURES_S: Final = 4.0
 STALLED_S: Final = 1.8
 """After this much silence, further heartbeats would only add to the node's backlog."""
 
@@ -78,7 +80,7 @@ class _Waiting:
     others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
     since_s: float = 0
     dropped_s: float = -inf
-    """When a primary was last found to be too late."""
+    """When a primary was last found to be too late, or that overload was last seen."""
     is_short: bool = False
     """Whether any primary is short of time, or just was. Otherwise the others get every second
     turn."""
@@ -101,13 +103,14 @@ class _Waiting:
         """
         if not self.primaries and now_s > self.dropped_s + SHORT_S:
             self.since_s = now_s
-        # One that has lost its role already must not take the place of one that has not.
-        rank = sender.rank - (now_s < sender.lost_s + JUNIOR_LEASES * sender.lease_s)
+        rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
         rank += rank > 1 - PREFERRED_SHARE and now_s < self.dropped_s + SHORT_S
         lead_s = rank * min(now_s - self.since_s, sender.lease_s / 4)
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
-    def check_time(self, now_s: float) -> None:
+    def check_time(self, now_s: float, *, limited: bool) -> None:
+        if limited and now_s < self.dropped_s + SHORT_S:
+            self.dropped_s = now_s
         self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
         self.is_short = now_s < self.dropped_s + SHORT_S or any(
             one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries
@@ -229,7 +232,7 @@ class SendQueue:
     def stream_failed(self) -> None:
         """A node that dies ends a stream of each member. That makes the loop late for a moment, and
         heartbeats must not wait for it."""
-        if (now_s := self._loop.time()) > self._unlimited_until_s + SHORT_S:
+        if (now_s := self._loop.time()) > self._unlimited_until_s + STREAM_FAILURES_S:
             self._unlimited_until_s = now_s + STALLED_S
 
     def remove(self, sender: Sender) -> None:
@@ -323,7 +326,7 @@ class SendQueue:
             if node.waiting:
                 self._poll_later()
                 self._load.keep_measuring()
-                node.waiting.check_time(now_s)
+                node.waiting.check_time(now_s, limited=self._is_limited(node))
                 if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
                     self._load.primaries_wait()
                 if not self._is_limited(node):

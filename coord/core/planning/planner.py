@@ -12,7 +12,7 @@ number of groups.
 
 import heapq
 from collections import defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -58,10 +58,11 @@ RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
 """New progress is evaluated after this delay, so that busy members cause few passes."""
-VACANCIES_PAUSE_MS = 100
+VACANCIES_PAUSE_MS = 1000
 """The pace at which a busy leader ends the sessions of owners that have no successor. Each costs as
 much as several heartbeats, so one wave of expiries would otherwise cause the next."""
-VACANCY_LEASES_MAX = 15
+OVERDUE_LEASES, OVERDUE_AT_ONCE = 15, 10
+"""Of those that have been silent for this many leases, it ends this many at each turn."""
 GROUPS_PER_PASS = 50
 """Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
 proposes the decisions."""
@@ -161,6 +162,8 @@ class Planner:
         self._drain_queue = DrainQueue()
         self.router_reports = RouterReports()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
+        self._postponed: set[Handle] = set()
+        """Expired owners without a successor, which wait until `_expire_from_ms`."""
         self._expire_from_ms = MonoMs(0)
         self._more_expired = False
         """The last pass left expired sessions for the next one."""
@@ -211,6 +214,8 @@ class Planner:
                     if any(slot.not_serving for slot in group.slots):
                         self._dirty[name] = None
                 case Opened(session):
+                    if self._postponed and (group := view.state.groups.get(session.group)):
+                        self._postponed -= {slot.owner for slot in group.slots}
                     self.touch(session.group)
                 case Ended(session, _, _):
                     self.router_reports.forget_session(session.handle)
@@ -253,7 +258,8 @@ class Planner:
         """When `plan` must run next, even if no event occurs."""
         if self._dirty or self._more_expired:
             return MonoMs(0)
-        return self._wakeups[0][0] if self._wakeups else None
+        times = [at_ms for at_ms, _ in self._wakeups[:1]]
+        return min([*times, self._expire_from_ms] if self._postponed else times, default=None)
 
     # ---- decisions ----
 
@@ -312,7 +318,7 @@ class Planner:
 
     def expired(self, leases: LeaseClock) -> list[tuple[Handle, LogIndex]]:
         """The sessions that `plan` would consider ending now."""
-        return leases.due() if leases.now_ms >= self._expire_from_ms else []
+        return leases.due(self._postponed if leases.now_ms < self._expire_from_ms else ())
 
     def _plan_expiries(self, view: View) -> list[Decision]:
         """Ends the sessions whose lease has expired on this node's clock, and grants their
@@ -321,8 +327,11 @@ class Planner:
         by_group: dict[GroupName, list[tuple[Handle, LogIndex]]] = {}
         owners: dict[GroupName, set[Handle]] = {}
         standbys: list[Ending] = []
-        expired = dict(self.expired(view.leases))
-        for handle, index in expired.items():
+        room = 0
+        if now_ms >= self._expire_from_ms:
+            self._postponed.clear()
+            room = OVERDUE_AT_ONCE
+        for handle, index in self.expired(view.leases):
             session = view.state.sessions[handle]
             name = session.group
             if view.state.groups[name].failsafe is not None:
@@ -341,11 +350,13 @@ class Planner:
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
-            if view.busy and _can_wait(view, due[0][0], expired):
-                if now_ms < self._expire_from_ms:
+            if view.busy and _can_wait(view, due[0][0]):
+                if not room:
+                    self._postponed.update(handle for handle, _ in due)
                     continue
+                overdue_ms = OVERDUE_LEASES * view.state.sessions[due[0][0]].ttl_ms
+                room = room - 1 if self._longest_silence_ms(view, due) >= overdue_ms else 0
                 self._expire_from_ms = MonoMs(now_ms + VACANCIES_PAUSE_MS)
-                self._wake_at(self._expire_from_ms, name)
             if len(decisions) >= GROUPS_PER_PASS:
                 self._more_expired = True
                 break
@@ -607,12 +618,10 @@ def _describe_grants(view: View, command: Transfer) -> str:
     return ", ".join(parts) + more
 
 
-def _can_wait(view: View, owner: Handle, expired: Container[Handle]) -> bool:
-    """Whether nobody is known to wait for the end of this session, and it is not long overdue."""
+def _can_wait(view: View, owner: Handle) -> bool:
+    """Whether nobody is known to wait for the end of this session."""
     session, live = view.state.sessions[owner], view.state.sessions
     others = (member.session for member in view.state.members[session.group].values())
-    return (
-        not session.lock
-        and view.leases.silent_ms(owner) < VACANCY_LEASES_MAX * session.ttl_ms
-        and not any(other in live and other not in expired for other in others)
+    return not session.lock and not any(
+        other in live and view.leases.left_ms(other) for other in others
     )

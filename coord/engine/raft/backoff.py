@@ -7,11 +7,14 @@ An election does not help nodes that are starved of CPU: the next leader is as s
 2. Repeated delays lengthen the timeouts. A delay is a stall of this node, or a silence long enough
    to cost a leader its term, after which the peer sent again on the same connection. A peer that
    crashed never does, so crashes cause no backoff, however many there are.
+3. A peer that stays overloaded lengthens them before any delay. Its members have no time to spare
+   for an election.
 
 Only availability depends on this. Leases count from committed entries, on another clock.
 """
 
 from collections import deque
+from math import inf
 from typing import NamedTuple
 
 from coord.core.ids import NodeName
@@ -23,6 +26,8 @@ DELAY_WINDOW_S = 30.0
 MAX_EXTRA = 3
 """The largest backoff, in shortest election timeouts. With the defaults the longest timeout is then
 1 s, after which a silent link is closed anyway."""
+OVERLOAD_REPORTS = 2
+"""A peer counts as overloaded once this many of its reports in a row have said so."""
 SAMPLES_MAX = 32
 """How many stalls, and how many delays, are kept."""
 
@@ -48,6 +53,16 @@ class Backoff:
         self._delays: deque[_Span] = deque(maxlen=SAMPLES_MAX)
         self._awaited: dict[NodeName, float] = {}
         """Peers whose silence can cause an election, and since when each is silent."""
+        self._overloaded: dict[NodeName, int] = {}
+        self._overloaded_until_s = -inf
+
+    def set_overloaded(self, peer: NodeName, overloaded: bool) -> None:
+        """Called for each of the peer's reports, which come once a second."""
+        reports = self._overloaded.pop(peer, 0) + 1
+        if overloaded:
+            self._overloaded[peer] = reports
+            if reports >= OVERLOAD_REPORTS:
+                self._overloaded_until_s = self._clock.engine_s() + OVERLOAD_REPORTS
 
     def limit_for_lease(self, lease_ms: int | None) -> None:
         """Limits the backoff so that a lease of this length outlasts the failover from a leader
@@ -75,7 +90,9 @@ class Backoff:
             stalled_s = gap_s - self._tick_s
             self._stalls.append(_Span(now_s, stalled_s))
             self._add_delay(now_s, gap_s)
-        if self._delays:
+        if now_s < self._overloaded_until_s:
+            self.extra_s = self._limit_s
+        elif self._delays or self.extra_s:
             self._update(now_s)
         return stalled_s + max(0.0, self.extra_s - before_s)
 

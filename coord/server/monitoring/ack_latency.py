@@ -63,7 +63,7 @@ class AckLatency:
 
     def add_to_report(self, report: peer_pb2.NodeReport) -> None:
         """Adds the 99th percentile to the report that other nodes and `coordctl status` get."""
-        report.busy_with_members = self.load.busy
+        report.busy_with_members, report.overloaded = self.load.busy, self.load.overloaded
         since_s = self._clock.engine_s() - WINDOW_S
         latencies_s = sorted(seconds for at_s, seconds in self._samples if at_s > since_s)
         if latencies_s:
