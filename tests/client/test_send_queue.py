@@ -165,3 +165,21 @@ def test_only_a_heartbeat_that_later_ones_have_overtaken_needs_another_path(worl
     world.per_second = 20
     world.run(1)
     assert not world.queue.needs_search(member.sender, waited_s=0.5)
+
+
+def test_members_that_were_too_late_wait_for_the_end_of_the_overload(world):
+    world.per_second, world.overloaded = 44, True
+    world.run(10)
+    world.per_second = 70
+    world.run(20)
+    with_lease = sum(member.tracker.authority.until_ms > world.now for member in world.members)
+    assert with_lease == world.primaries < 100
+
+
+def test_members_try_again_once_no_primary_is_left_to_learn_of_the_overloads_end(world):
+    world.per_second, world.overloaded = 4, True
+    world.run(10)
+    assert world.primaries == 0
+    world.per_second = 200
+    world.run(15)
+    assert all(member.tracker.authority.until_ms > world.now for member in world.members)

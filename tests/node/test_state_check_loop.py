@@ -190,3 +190,11 @@ async def test_a_nodes_own_finding_is_stored_and_announced(node, error, fields):
 def test_each_finding_names_its_node_and_has_its_own_advice(kind, text):
     explanation = explain(Divergence(node="n3", index=5, **kind))
     assert (text in explanation, "node n3" in explanation) == (True, True)
+
+
+async def test_busy_nodes_compare_their_states_rarely_unless_they_are_asked_to(node):
+    node.receive(NodeReport(node="n2", busy_with_members=True))
+    await node.run(320)
+    node.check.request()
+    await node.run()
+    assert node.checkpoints_s == [300, 320]

@@ -326,7 +326,8 @@ class SendQueue:
             if node.waiting:
                 self._poll_later()
                 self._load.keep_measuring()
-                node.waiting.check_time(now_s, limited=self._is_limited(node))
+                answers = now_s < node.heard_s + SHORT_S
+                node.waiting.check_time(now_s, limited=answers and self._is_limited(node))
                 if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
                     self._load.primaries_wait()
                 if not self._is_limited(node):
