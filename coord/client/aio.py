@@ -101,6 +101,7 @@ class Member(MemberAliases):
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
         end_stuck_callbacks: bool = True,
+        track_work: bool = True,
         failsafe_address: str = "",
         failsafe_listen: str = "",
         host_clock: str = "",
@@ -137,6 +138,8 @@ class Member(MemberAliases):
         - `clock` and `rng` replace the system's clock and random numbers, for coord's own tests.
         - With `end_stuck_callbacks=False`, code that does not stop is neither cancelled again nor
           ends the process. The member stays out of the group until that code returns.
+        - With `track_work=False`, a release neither cancels nor waits for the tasks, jobs, threads
+          and processes that the work and `on_promote` have started. You must stop them yourself.
         - `failsafe_address` (HOST or HOST:PORT) is where the other members reach this one if the
           group is in failsafe mode. The default is a free port, on this host's address towards the
           nodes. `failsafe_listen` is the address to bind if that differs, as behind NAT.
@@ -168,6 +171,7 @@ class Member(MemberAliases):
         """The agent sets both before it joins, since a move may be under way after a reload."""
         self._tracker = tracker
         self._end_stuck_callbacks = end_stuck_callbacks
+        self._track_work = track_work
         self._failsafe = Addresses(failsafe_address, failsafe_listen)
         self._runner: SessionRunner | None = None
         self._loop = LoopBinding("member")
@@ -459,6 +463,7 @@ class Member(MemberAliases):
             on_at_risk=on_at_risk,
             tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
             end_stuck_callbacks=self._end_stuck_callbacks,
+            track_work=self._track_work,
             failsafe=self._failsafe,
         )
         self._runner.handover.prepare = self._prepare_move

@@ -77,6 +77,7 @@ class SessionRunner:
         on_at_risk: Callback | None,
         tracker: LeaseTracker | None = None,
         end_stuck_callbacks: bool = True,
+        track_work: bool = True,
         failsafe: Addresses | None = None,
     ) -> None:
         self._open_request = open_request
@@ -118,7 +119,7 @@ class SessionRunner:
                     self._promoted_session, grant.slot, grant.term, reason
                 ),
             ),
-            track=not under_agent,
+            track=track_work and not under_agent,
             on_ready=self._ready,
             on_failed=self._work_failed,
             on_stopped=self._stopped,

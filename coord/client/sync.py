@@ -61,6 +61,7 @@ class MemberOptions(TypedDict, total=False):
     rng: RandomSource | None
     tracker: LeaseTracker | None
     end_stuck_callbacks: bool
+    track_work: bool
     failsafe_address: str
     failsafe_listen: str
     host_clock: str
