@@ -177,9 +177,11 @@ def test_members_that_were_too_late_wait_for_the_end_of_the_overload(world):
 
 
 def test_members_try_again_once_no_primary_is_left_to_learn_of_the_overloads_end(world):
-    world.per_second, world.overloaded = 4, True
+    world.per_second, world.overloaded = 44, True
     world.run(10)
+    world.latency_ms = 4000
+    world.run(6)
     assert world.primaries == 0
-    world.per_second = 200
+    world.per_second, world.latency_ms = 200, 50
     world.run(15)
     assert all(member.tracker.authority.until_ms > world.now for member in world.members)
