@@ -1,4 +1,4 @@
-"""Runs each Python example of docs/how-to/fencing.md."""
+"""Runs each Python example of docs/how-to/fencing.md, as it is now and in each release."""
 
 import ast
 import inspect
@@ -12,12 +12,24 @@ from psycopg.conninfo import conninfo_to_dict
 from sqlalchemy import orm
 
 from coord.errors import StaleTerm
+from tests.support.releases.programs import read_programs
+from tests.support.releases.recordings import RELEASES
 
 pytestmark = pytest.mark.slow
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/fencing.md").read_text()
 RECIPES = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
-SQLITE, *POSTGRES, FENCES = RECIPES
+RECIPES += [
+    source
+    for release in RELEASES
+    for name, source in read_programs(release).items()
+    if name.startswith("fencing-")
+]
+SQLITE, POSTGRES, FENCES = (
+    sorted({recipe for recipe in RECIPES if name in recipe})
+    for name in ("SQLiteGuard", "PostgresGuard", "Fences")
+)
+assert {*SQLITE, *POSTGRES, *FENCES} == set(RECIPES)
 
 
 class Base(orm.DeclarativeBase):
@@ -35,11 +47,12 @@ async def run(recipe, names):
         await outcome
 
 
-async def test_sqlite(tmp_path, monkeypatch):
+@pytest.mark.parametrize("recipe", SQLITE, ids=range(len(SQLITE)))
+async def test_sqlite(recipe, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with closing(sqlite3.connect("ledger.db")) as ledger:
         ledger.execute("CREATE TABLE payments (id, amount)")
-        await run(SQLITE, {"term": 7, "payment_id": 1, "amount": 5})
+        await run(recipe, {"term": 7, "payment_id": 1, "amount": 5})
         assert ledger.execute("SELECT * FROM payments").fetchall() == [(1, 5)]
 
 
@@ -62,10 +75,11 @@ async def test_postgres(recipe, server, connect):
     assert connect().execute("SELECT * FROM ledger").fetchall() == [("paid",)]
 
 
-async def test_fences(tmp_path):
+@pytest.mark.parametrize("recipe", FENCES, ids=range(len(FENCES)))
+async def test_fences(recipe, tmp_path):
     first, second = {}, {}
     for names in (first, second):
-        await run(FENCES.replace("/var/lib/ledger", str(tmp_path)), names)
+        await run(recipe.replace("/var/lib/ledger", str(tmp_path)), names)
     with first["fences"].admitted(0, 8):
         pass
     with pytest.raises(StaleTerm):

@@ -8,9 +8,10 @@ It writes into tests/releases/recorded/COMMIT:
     coord.tar.xz     the package (node, agent, SDK, coordctl), to run alongside newer ones
     disk/            what a real node wrote: a snapshot and the journal after it
     state.binpb      the state that this release reads from it
+    programs.tar.xz  the example programs, and the Python recipes of the manual
     public-names.txt the public Python names
 
-Then add the commit to `RELEASES` in recordings.py.
+Then add the commit to `RELEASES` in recordings.py, and its new programs to scenarios.py.
 """
 
 import asyncio
@@ -25,6 +26,7 @@ from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster
+from tests.support.releases.programs import ARCHIVE, pack_programs
 from tests.support.releases.recordings import RECORDED
 from tests.support.releases.replay import replay_state
 from tools.reference.public_api import MODULES
@@ -137,6 +139,7 @@ def main() -> None:
     (target / "state.binpb").write_bytes(replay_state(target / "disk"))
     (target / "formats.binpb").write_bytes(describe_protos())
     (target / "coord.tar.xz").write_bytes(pack_package())
+    (target / ARCHIVE).write_bytes(pack_programs(ROOT))
     names = (f"{module}:{name}\n" for module in MODULES for name in import_module(module).__all__)
     (target / "public-names.txt").write_text("".join(sorted(names)))
 

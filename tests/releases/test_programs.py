@@ -1,0 +1,78 @@
+"""The examples and recipes of each release run with this SDK.
+
+Only the nodes' addresses are replaced. tests/fencing/test_recipes.py runs the fencing guide.
+"""
+
+import re
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from queue import SimpleQueue
+
+import pytest
+
+import coord.testing
+from tests.support.releases.programs import distinct_releases, read_programs
+from tests.support.releases.recordings import RELEASES
+from tests.support.releases.scenarios import GROUPS, SCENARIOS, Host
+
+pytestmark = pytest.mark.slow
+
+CLUSTERS = 3
+"""Most programs name the same group, so a cluster serves one of them at a time."""
+PROGRAMS = {
+    f"{release.commit}-{files[0]}": (release, files)
+    for files in SCENARIOS
+    for release in distinct_releases(RELEASES, files)
+}
+
+
+@pytest.fixture(scope="module")
+def outcomes(request, tmp_path_factory):
+    """Runs the selected programs side by side."""
+    idle = SimpleQueue()
+
+    def run(release, files, folder):
+        cluster = idle.get()
+        try:
+            with Host(folder, cluster.endpoints) as host:
+                for name, source in read_programs(release).items():
+                    host.write(name, source)
+                SCENARIOS[files](host, files[0])
+        finally:
+            idle.put(cluster)
+
+    selected = [
+        item.callspec.params["program"]
+        for item in request.session.items
+        if getattr(item, "function", None) is test_a_released_program_works
+    ]
+    settings = "".join(f'[[group]]\nname = "{group}"\nlease = "30s"\n' for group in GROUPS)
+    with ExitStack() as stack:
+        # A shell's background job ignores SIGINT, and the programs would inherit that.
+        previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+        stack.callback(signal.signal, signal.SIGINT, previous)
+        for _ in selected[:CLUSTERS]:
+            cluster = coord.testing.Cluster(nodes=1, groups=[], settings=settings)
+            idle.put(stack.enter_context(cluster))
+        pool = ThreadPoolExecutor(CLUSTERS)
+        stack.callback(pool.shutdown, cancel_futures=True)
+        yield {
+            program: pool.submit(run, *PROGRAMS[program], tmp_path_factory.mktemp("released"))
+            for program in selected
+        }
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_a_released_program_works(program, outcomes):
+    outcomes[program].result()
+
+
+def test_every_program_that_uses_the_sdk_has_a_scenario(release):
+    covered = {name for files in SCENARIOS for name in files}
+    for name, source in read_programs(release).items():
+        uses_sdk = re.search(r"^(import|from) coord\b", source, re.M)
+        # These start nodes and the programs above through modules that are not public.
+        launcher = re.search(r"^from (coord\.daemon|tools|stage)\b", source, re.M)
+        if not name.startswith("examples/") or (uses_sdk and not launcher):
+            assert name in covered or name.startswith("fencing-")

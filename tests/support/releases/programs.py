@@ -1,0 +1,48 @@
+"""The example programs of a release, and the Python recipes of its manual."""
+
+import ast
+import io
+import re
+import tarfile
+from functools import cache
+from pathlib import Path
+
+ARCHIVE = "programs.tar.xz"
+
+
+def pack_programs(root: Path) -> bytes:
+    """A recipe is named by the comment in its first line, or else by its page and position."""
+    sources = {str(one.relative_to(root)): one.read_text() for one in root.glob("examples/*/*.py")}
+    for page in (root / "README.md", *root.glob("docs/**/*.md")):
+        if page.name == "python-api.md":  # Its blocks are signatures.
+            continue
+        blocks = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.M | re.S)
+        for position, block in enumerate(blocks):
+            named = re.match(r"# (\S+\.py)\n", block)
+            name = named[1] if named else f"{page.stem}-{position}.py"
+            assert name not in sources, f"two recipes are named {name}"
+            sources[name] = block
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:xz") as archive:
+        for name, source in sorted(sources.items()):
+            info = tarfile.TarInfo(name)
+            info.size = len(source.encode())
+            archive.addfile(info, io.BytesIO(source.encode()))
+    return packed.getvalue()
+
+
+@cache
+def read_programs(release) -> dict[str, str]:
+    with tarfile.open(release.folder / ARCHIVE) as archive:
+        return {one.name: archive.extractfile(one).read().decode() for one in archive}
+
+
+def distinct_releases(releases, names):
+    """One release for each version of the program that consists of these files."""
+    versions = {}
+    for release in releases:
+        sources = read_programs(release)
+        if names[0] in sources:
+            code = tuple(ast.dump(ast.parse(sources.get(name, ""))) for name in names)
+            versions.setdefault(code, release)
+    return list(versions.values())
