@@ -1,13 +1,17 @@
 """Changes the role of an in-memory member, and waits until the member has reacted."""
 
 import asyncio
+import warnings
 from collections.abc import Callable
+from contextlib import suppress
 
 from coord.client import aio
+from coord.client.callbacks.spawned import Spawned
 from coord.client.joining import closed_error
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
 from coord.errors import InvalidArgument
+from coord.logqueue import sdk_queue
 from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
 
 TIMEOUT_S = 15.0
@@ -89,11 +93,24 @@ class Controls:
 
     async def _until(self, condition: Callable[[], bool], problem: str) -> None:
         runner = self._member._require_runner()
+        activities = runner.callbacks._activities.values()
+        spawned = [one for activity in activities for one in activity.spawned]
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 while not (condition() or runner.closed):  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            raise TimeoutError(f"after {TIMEOUT_S:g} s, {problem}") from None
+            lines = [f"after {TIMEOUT_S:g} s, {problem}", *_notices(spawned)]
+            raise TimeoutError("\n".join(lines)) from None
+        for notice in _notices(spawned):
+            sdk_queue.flush()
+            # pytest hides the log of a test that passes. Correct work may rely on the cancellation,
+            # so `-W error` must not fail its test.
+            with suppress(RuntimeWarning):
+                warnings.warn(notice, RuntimeWarning, stacklevel=1)
         for _ in range(SETTLE_STEPS):
             await asyncio.sleep(0)
+
+
+def _notices(spawned: list[Spawned]) -> list[str]:
+    return [notice for one in spawned for notice in one.notices.values()]

@@ -290,6 +290,7 @@ def test_a_thread_of_blocking_work_is_waited_for_and_may_close_the_member(thread
     assert threaded_cluster.vacated_s
 
 
+@pytest.mark.filterwarnings("ignore:to stop the work")
 async def test_the_member_for_tests_waits_too(job):
     async with coord.testing.Member("payments", "a") as member:
         running = asyncio.create_task(member.run_while_primary(lambda _: to_thread(job)))

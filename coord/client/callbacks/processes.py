@@ -2,9 +2,9 @@
 
 import os
 import signal
-from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from glob import glob
 from typing import NamedTuple
 
 from coord.system.process import process_stat
@@ -21,23 +21,21 @@ class Process(NamedTuple):
         return find(self.pid) == self
 
 
-def find(pid: int) -> Process | None:
-    """None if the process has exited, whether or not its parent has waited for it."""
-    status = _read_status(pid)
-    return None if status is None else status[0]
+def find(pid: int, parents: set[int] | None = None) -> Process | None:
+    """None if the process has exited, even as a zombie, or is not a child of one of `parents`."""
+    with suppress(OSError):
+        stat = process_stat(pid)
+        if (stat.state not in "ZX" or stat.threads > 1) and (not parents or stat.parent in parents):
+            return Process(pid, stat.start_time)
+    return None
 
 
 def descendants(ancestors: Iterable[int]) -> list[Process]:
-    # Not every kernel lists children. Reading all processes instead is slow on a large host.
-    by_parent = None if os.path.exists(CHILDREN) else _group_by_parent()
-    found: dict[Process, None] = {}
-    parents = list(ancestors)
-    while parents:
-        parent = parents.pop()
-        for child in _children(parent) if by_parent is None else by_parent[parent]:
-            if child not in found:
-                found[child] = None
-                parents.append(child.pid)
+    found: set[Process] = set()
+    while parents := set(ancestors):
+        children = {child for pid in _candidates(parents) if (child := find(pid, parents))}
+        ancestors = [child.pid for child in children - found]
+        found |= children
     return list(found)
 
 
@@ -62,30 +60,10 @@ def _send(process: Process, number: int) -> bool:
     return True
 
 
-def _children(parent: int) -> list[Process]:
-    pids: list[bytes] = []
-    with suppress(OSError):  # The process has ended.
-        for thread in os.listdir(f"/proc/{parent}/task"):
-            with suppress(OSError), open(f"/proc/{parent}/task/{thread}/children", "rb") as file:
-                pids += file.read().split()
-    return [child for pid in pids if (child := find(int(pid)))]
-
-
-def _group_by_parent() -> dict[int, list[Process]]:
-    children: dict[int, list[Process]] = defaultdict(list)
-    with suppress(OSError):
-        for name in filter(str.isdecimal, os.listdir("/proc")):
-            if (status := _read_status(int(name))) is not None:
-                children[status[1]].append(status[0])
-    return children
-
-
-def _read_status(pid: int) -> tuple[Process, int] | None:
-    """A running process and its parent's PID."""
-    try:
-        stat = process_stat(pid)
-    except OSError:
-        return None
-    if stat.state in "ZX" and stat.threads <= 1:
-        return None
-    return Process(pid, stat.start_time), stat.parent
+def _candidates(parents: set[int]) -> Iterator[int]:
+    """Not every kernel lists children. Reading all processes instead is slow on a large host."""
+    if not os.path.exists(CHILDREN):
+        yield from map(int, glob("[0-9]*", root_dir="/proc"))
+    for task in (task for parent in parents for task in glob(f"/proc/{parent}/task/*")):
+        with suppress(OSError), open(f"{task}/children", "rb") as file:
+            yield from map(int, file.read().split())

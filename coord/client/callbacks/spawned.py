@@ -1,29 +1,34 @@
 """What one call of application code has started, and what may still be running after its end."""
 
 import asyncio
-import sys
+from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from functools import partial
-from threading import Thread
-from typing import Any, TypeAlias
+from typing import Any
 
+from coord.client.callbacks import origins
 from coord.client.callbacks.processes import Process, descendants
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client.callbacks")
 
 PRUNE_ABOVE = 64
+NOTICES_MAX = 20
 POLL_MS = 10
 """How often to check whether everything has ended. Threads and processes do not report that."""
+REMEDY = (
+    "If it must outlive the term, start it with contextvars.Context().run(function, *args), "
+    "or pass track_work=False"
+)
 
 
-@dataclass(frozen=True, slots=True)
-class PoolJob:
-    """A function that was passed to a pool of threads or processes."""
-
+@dataclass(slots=True)
+class Item:
     name: str
-    future: Future[Any]
-
-
-Item: TypeAlias = PoolJob | asyncio.Task[Any] | Thread | Process
+    origin: str
+    has_ended: Callable[[], bool]
+    task: asyncio.Task[Any] | None = None
+    shielded: bool = False
 
 
 class Spawned:
@@ -39,57 +44,64 @@ class Spawned:
         the slots of two groups, everything counts for both."""
         self.package = package_of(function)
         self.is_work: bool = is_work
+        self.notices: dict[str, str] = {}
+        """What `stop` has logged, by origin."""
         self._outer = outer if outer is not None and outer.is_work else None
-        self._items: dict[Item, None] = {}
+        self._items: dict[object, Item] = {}
         self._prune_above = PRUNE_ABOVE
-        self._shielded: set[Item] = set()
         self._stopping = False
 
-    def add(self, item: Item, *, shielded: bool = False) -> None:
+    def origin(self, functions: str | None) -> str:
+        """The application's line that is calling one of the functions; empty if a library is.
+        Without functions, its nearest line."""
+        for frame in origins.starters(functions or "")[: 1 if functions else None]:
+            module, file = origins.module_of(frame), frame.f_code.co_filename
+            if module.startswith("asyncio.") and (item := self._current()):
+                return item.origin  # As in `gather(create_subprocess_exec(...))`.
+            if not origins.is_library(module, file, self.package):
+                return f"{file}:{frame.f_lineno}"
+        return ""
+
+    def add(self, started: Any, item: Item) -> None:
         if self._outer is not None:
-            self._outer.add(item, shielded=shielded)
-        self._items[item] = None
-        if shielded:
-            self._shielded.add(item)
-        # At once where that is possible, because these hold their results.
-        if isinstance(item, PoolJob):
-            item.future.add_done_callback(lambda _: self._forget(item))
-        elif isinstance(item, asyncio.Task):
-            item.add_done_callback(lambda _: self._forget(item))
+            self._outer.add(started, item)
+        self._items[started] = item
+        if item.task or isinstance(started, Future):  # At once, because these hold their results.
+            started.add_done_callback(lambda done: self._items.pop(done, None))
         elif len(self._items) > self._prune_above:
             self._prune_above = PRUNE_ABOVE + 2 * len(self._prune())
+
+    def add_process(self, process: Process, origin: str) -> None:
+        self.add(process, Item(f"process {process.pid}", origin, lambda: not process.is_running()))
 
     def accepts_jobs(self) -> bool:
         """After `stop`, a task that nothing waits for must not prolong the wait with new jobs."""
         if not self._stopping or asyncio._get_running_loop() is None:
             return True
-        task = asyncio.current_task()
-        return task is not None and task in self._items and self._counts(task)
-
-    def has_current_task(self) -> bool:
-        return asyncio._get_running_loop() is not None and asyncio.current_task() in self._items
+        return (item := self._current()) is not None and self._counts(item)
 
     def running(self) -> list[Item]:
-        return [item for item in self._prune() if self._counts(item)]
+        return [item for item in self._prune().values() if self._counts(item)]
 
     def active(self) -> list[Item]:
         """What works at this instant, even if the event loop is blocked or closed."""
+        items = self._prune().values()
         return [
-            item
-            for item in self._prune()
-            if not isinstance(item, asyncio.Task) or getattr(item.get_coro(), "cr_running", False)
+            one for one in items if not one.task or getattr(one.task.get_coro(), "cr_running", 0)
         ]
 
     def processes(self) -> list[Process]:
-        return [item for item in self._prune() if isinstance(item, Process)]
+        return [started for started in self._prune() if isinstance(started, Process)]
 
     def prepare_stop(self) -> None:
         """Call it before the code is asked to stop. Its reaction hides which tasks were shielded,
         and which children belonged to a shell that it terminates."""
-        self._shielded.update(filter(_is_shielded, self._prune()))
-        if parents := self.processes():
-            for process in descendants(parent.pid for parent in parents):
-                self.add(process)
+        for started, item in self._prune().items():
+            # `asyncio.shield` leaves no mark on a task except its callback.
+            for callback, _ in getattr(item.task, "_callbacks", None) or ():
+                item.shielded |= getattr(callback, "__qualname__", "").startswith("shield.")
+            for process in descendants([started.pid]) if isinstance(started, Process) else ():
+                self.add_process(process, item.origin)
 
     def stop(self, *, again: bool = False) -> None:
         """Cancels the work's tasks. Only `again` interrupts their cleanup, or a shielded one. Call
@@ -98,66 +110,31 @@ class Spawned:
             return
         self._stopping = True
         for item in self.running():
-            if isinstance(item, asyncio.Task) and (
-                again or not (item.cancelling() or item in self._shielded)
-            ):
-                item.cancel()
+            if item.task and item.task.cancelling() and not again:
+                continue  # The application has stopped it.
+            cancelled = item.task and (again or not item.shielded) and item.task.cancel()
+            if item.origin not in self.notices and len(self.notices) < NOTICES_MAX:
+                what = f"{'cancels' if cancelled else 'waits for'} {describe(item)}"
+                self.notices[item.origin] = f"to stop the work, coord {what}. {REMEDY}"
+                log.warning("%s", self.notices[item.origin])
+
+    def _current(self) -> Item | None:
+        return self._items.get(asyncio._get_running_loop() and asyncio.current_task())
 
     def _counts(self, item: Item) -> bool:
-        return self.is_work or not isinstance(item, asyncio.Task) or item.cancelling() > 0
+        return self.is_work or not item.task or item.task.cancelling() > 0
 
-    def _forget(self, item: Item) -> None:
-        self._items.pop(item, None)
-        self._shielded.discard(item)
-
-    def _prune(self) -> list[Item]:
-        for item in self._items.copy():
-            if _has_ended(item):
-                self._forget(item)
-        return list(self._items.copy())  # An item may have added another just before its end.
+    def _prune(self) -> dict[object, Item]:
+        for started, item in self._items.copy().items():
+            if item.has_ended():
+                self._items.pop(started, None)
+        return self._items.copy()  # An item may have added another just before its end.
 
 
 def package_of(function: object) -> str:
     """The top-level package that defines the function."""
-    while isinstance(function, partial):
-        function = function.func
-    return top_level_package(str(getattr(function, "__module__", "")))
-
-
-def top_level_package(module: str) -> str:
-    if module == "__main__":  # As in `python -m package`.
-        module = getattr(sys.modules.get(module), "__package__", None) or module
-    return module.partition(".")[0]
+    return origins.top_level_package(str(getattr(origins.unwrap(function), "__module__", "")))
 
 
 def describe(item: Item) -> str:
-    match item:
-        case PoolJob():
-            return f"the job {item.name}"
-        case Process():
-            return f"process {item.pid}"
-        case Thread():
-            return f"the thread {item.name}"
-        case _:
-            return f"the task {getattr(item.get_coro(), '__qualname__', item.get_name())}"
-
-
-def _has_ended(item: Item) -> bool:
-    match item:
-        case PoolJob():
-            return item.future.done()
-        case Process():
-            return not item.is_running()
-        case Thread():
-            return not item.is_alive()
-        case _:
-            return item.done()
-
-
-def _is_shielded(item: Item) -> bool:
-    """`asyncio.shield` leaves no mark on a task except its callback."""
-    callbacks = getattr(item, "_callbacks", None) if isinstance(item, asyncio.Task) else None
-    return any(
-        getattr(callback, "__qualname__", "").startswith("shield.")
-        for callback, _ in callbacks or ()
-    )
+    return f"{item.name} (started {f'at {item.origin}' if item.origin else 'by a library'})"

@@ -31,7 +31,7 @@ def _places(call: Call) -> Iterator[str]:
     if call.task is not None and (stack := _task_stack(call.task)):
         yield f"Its coroutine is at:\n{stack}"
     for item in call.spawned.running() if call.spawned else ():
-        stack = _task_stack(item) if isinstance(item, asyncio.Task) else ""
+        stack = _task_stack(item.task) if item.task else ""
         yield f"It has started {describe(item)}" + (f", which is at:\n{stack}" if stack else "")
 
 

@@ -11,11 +11,11 @@ from tools.polling import wait_for
 
 
 class Program:
-    def __init__(self, arguments, log, variables):
+    def __init__(self, arguments, log, variables, python=sys.executable):
         self._log = log
         with log.open("w") as output:
             self.process = subprocess.Popen(
-                [sys.executable, *arguments],
+                [python, *arguments],
                 cwd=log.parent,
                 stdout=output,
                 stderr=output,
@@ -49,9 +49,9 @@ class Programs:
         self._variables = {"COORD_ENDPOINTS": ",".join(endpoints)}
         self._started = []
 
-    def start(self, *arguments, **variables):
+    def start(self, *arguments, python=sys.executable, **variables):
         log = self.folder / f"{len(self._started)}.log"
-        self._started.append(Program(arguments, log, self._variables | variables))
+        self._started.append(Program(arguments, log, self._variables | variables, python))
         return self._started[-1]
 
     def script(self, source, *arguments):
