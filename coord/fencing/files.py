@@ -1,8 +1,11 @@
 """Guards for files, and for objects in stores that support conditional writes.
 
-A file is replaced by renaming a finished temporary file over it, so the lock that makes the check
-and the replacement atomic is held only briefly, whatever the size. The highest term seen is stored
-in the name of an empty file next to it: a name changes atomically, but a crash can tear content.
+The highest term seen is stored in the name of an empty file next to the guarded one: a name changes
+atomically, but a crash can tear content. A writer creates a temporary file, checks the term, and
+renames the file. A newer term stores its mark and then deletes older temporary files. So an old
+writer either sees the mark or fails to rename, and nobody has to wait for one that is frozen.
+
+Releases up to 0.2.0 rely on an exclusive lock instead. Writers share that lock to exclude them.
 """
 
 import errno
@@ -22,7 +25,7 @@ from coord.system.files import sync_path
 
 __all__ = ["ConditionalStore", "FileGuard", "ObjectGuard"]
 
-CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_EXCL
 ATTEMPTS_MAX: Final = 100
 """Consecutive lost races after which `ObjectGuard` gives up."""
 
@@ -56,8 +59,11 @@ class FileGuard:
                 _copy_metadata(target, descriptor)
                 os.fsync(descriptor)
             with self._checked(target, term):
-                temporary.replace(target)
-                sync_path(target.parent)
+                try:
+                    temporary.replace(target)
+                except FileNotFoundError:
+                    _older_files(target, term, str(self.path))  # Raises if a newer term took it.
+                    raise
         finally:
             temporary.unlink(missing_ok=True)
 
@@ -73,9 +79,12 @@ class FileGuard:
             paths.insert(0, self.path)  # Earlier releases keep the term beside the link.
         with ExitStack() as locks:
             for path in paths:
-                locks.enter_context(_locked(path))
-                _record_term(path, term, str(self.path))
+                lock = locks.enter_context(_locked(path))
+                if not _record_term(path, term, str(self.path)):
+                    fcntl.flock(lock, fcntl.LOCK_EX)  # Waits for a writer that could still rename.
+                    _record_term(path, term, str(self.path))
             yield
+            sync_path(target.parent)
 
 
 def _sibling(path: Path, suffix: str) -> Path:
@@ -83,39 +92,60 @@ def _sibling(path: Path, suffix: str) -> Path:
 
 
 @contextmanager
-def _locked(path: Path) -> Iterator[None]:
+def _locked(path: Path) -> Iterator[int]:
     lock, created = _sibling(path, "lock"), False
     try:
         descriptor, created = os.open(lock, CREATE, 0o666), True
     except FileExistsError:
         try:
-            descriptor = os.open(lock, os.O_WRONLY)
+            descriptor = os.open(lock, os.O_RDWR)
         except PermissionError:  # Another user created it. Only NFS needs write access to lock.
             descriptor = os.open(lock, os.O_RDONLY)
     with ExitStack() as cleanup:
         cleanup.callback(os.close, descriptor)
         if created:
             _copy_metadata(path, descriptor, add_mode=0o600)
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
         # Closing alone would leave the lock with a child that was forked meanwhile.
         cleanup.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)
-        yield
+        yield descriptor
 
 
-def _record_term(path: Path, term: int, resource: str) -> None:
-    """Raises StaleTerm. A newer term removes the marks and unfinished files of older ones."""
+def _record_term(path: Path, term: int, resource: str) -> bool:
+    """Removes the unfinished files and marks of older terms. Returns False if this user may not
+    remove an unfinished file. Raises StaleTerm."""
+    mark = _sibling(path, f"term-{term:0{TERM_DIGITS}d}")
+    if term and not mark.exists():
+        _older_files(path, term, resource)  # A stale term leaves no mark.
+        with suppress(FileExistsError):
+            mark.touch(exist_ok=False)
+        sync_path(path.parent)
+    unfinished, marks = _older_files(path, term, resource)
+    try:
+        for file in unfinished:
+            file.unlink(missing_ok=True)
+    except PermissionError:
+        return False
+    # Marks go last: a writer that lists the directory meanwhile may miss both old and new.
+    for file in marks:
+        sync_path(path.parent)  # Whoever created the new mark may not have got this far.
+        with suppress(FileNotFoundError, PermissionError):
+            file.unlink()
+    return True
+
+
+def _older_files(path: Path, term: int, resource: str) -> tuple[list[Path], list[Path]]:
+    """The unfinished files and the marks of older terms. Raises StaleTerm."""
     pattern = re.compile(rf"\.{re.escape(path.name)}\.(?:term-(\d+)|new-(\d+)-\d+)")
     matches = [match for one in path.parent.iterdir() if (match := pattern.fullmatch(one.name))]
     newest = max((int(match[1]) for match in matches if match[1]), default=0)
     if term < newest:
         raise stale_term_error(resource, term, newest)
-    if term > newest:
-        _sibling(path, f"term-{term:0{TERM_DIGITS}d}").touch()
-        sync_path(path.parent)  # The new mark must be there before the old one goes.
-        for match in matches:
-            if int(match[1] or match[2]) < term:
-                with suppress(FileNotFoundError, PermissionError):
-                    path.with_name(match[0]).unlink()
+    older = [match for match in matches if int(match[1] or match[2]) < term]
+    return (
+        [path.with_name(match[0]) for match in older if match[2]],
+        [path.with_name(match[0]) for match in older if match[1]],
+    )
 
 
 def _copy_metadata(source: Path, descriptor: int, add_mode: int = 0) -> None:

@@ -11,18 +11,31 @@ primary waiting.
 """
 
 import inspect
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
-from contextlib import aclosing, contextmanager
-from typing import TYPE_CHECKING, Any, TypeAlias
+import weakref
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Generator,
+    Iterator,
+)
+from contextlib import aclosing, contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import grpc
 import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.errors import CoordError
+from coord.fencing.callers import Caller
 from coord.fencing.terms import Fences, parse_headers
 
 __all__ = ["TermInterceptor", "ThreadTermInterceptor"]
+
+_END: Final = object()
 
 if TYPE_CHECKING:
     Handler: TypeAlias = grpc.RpcMethodHandler[Any, Any]
@@ -55,12 +68,14 @@ class TermInterceptor(grpc.aio.ServerInterceptor):
             try:
                 slot, term = parse_headers(_metadata(context))
                 async with self._fences.admitted_task(slot, term):
+                    caller = Caller(self._fences, slot, term)
                     if handler.request_streaming:
-                        request = _checked_async(request, self._fences, slot, term)
-                    response = serve(request, context)
+                        request = _checked_async(request, caller)
+                    watched = context if kind == "unary_unary" else _StreamContext(context, caller)
+                    response = serve(request, watched)
                     if not inspect.isasyncgen(response):
                         return await response
-                    await _write_all(response, context)
+                    await _write_all(response, watched)
             except CoordError as error:
                 await context.abort(*_status(error))
 
@@ -91,25 +106,40 @@ def _guard_threaded(handler: Handler, fences: Fences) -> Handler:
     kind, serve = _unwrap_handler(handler)
 
     @contextmanager
-    def admitted(request: Any, context: Any) -> Iterator[Any]:
+    def admitted(request: Any, context: Any) -> Iterator[tuple[Any, Caller]]:
         slot, term = parse_headers(_metadata(context))
         with fences.admitted(slot, term):
-            yield _checked(request, fences, slot, term) if handler.request_streaming else request
+            caller = Caller(fences, slot, term)
+            if handler.request_streaming:
+                request = _checked(request, caller, partial(_end_call, context, caller))
+            yield request, caller
 
     def guarded(request: Any, context: Any) -> Any:
         try:
-            with admitted(request, context) as checked:
+            with admitted(request, context) as (checked, _):
                 return serve(checked, context)
         except CoordError as error:
             _set_status(context, error)
             context.abort(*_status(error)[:2])
 
     def guarded_stream(request: Any, context: Any) -> Iterator[Any]:
-        try:
-            with admitted(request, context) as checked:
-                yield from serve(checked, context)
-        except CoordError as error:
-            _set_status(context, error)
+        def respond() -> Generator[Any, None, None]:
+            try:
+                with admitted(request, context) as (checked, caller):
+                    responses = serve(checked, context)
+                    try:
+                        yield from caller.sending(
+                            responses, partial(_end_call, context, caller, own)
+                        )
+                    finally:
+                        if hasattr(responses, "close"):
+                            responses.close()
+            except CoordError as error:
+                _set_status(context, error)
+
+        stream = respond()
+        own = weakref.proxy(stream)  # gRPC closes an unfinished stream by dropping it.
+        return stream
 
     return _wrap_handler(handler, kind, guarded_stream if handler.response_streaming else guarded)
 
@@ -121,18 +151,52 @@ def _set_status(context: Any, error: CoordError) -> None:
     context.set_details(message)
 
 
-def _checked(requests: Iterator[Any], fences: Fences, slot: int, term: int) -> Iterator[Any]:
-    for request in requests:
-        fences.check(slot, term)
+def _end_call(context: Any, caller: Caller, stream: Any = None) -> None:
+    """Interrupts a threaded handler's wait. In a `grpc.aio` server it cannot be cancelled."""
+    assert caller.error
+    if hasattr(context, "cancel"):
+        context.cancel()
+        return
+    _set_status(context, caller.error)
+    with suppress(ValueError, ReferenceError, grpc.aio.BaseError):  # It has resumed or ended.
+        if stream is None:
+            context.abort(*_status(caller.error))
+        else:
+            stream.close()
+
+
+def _checked(requests: Iterator[Any], caller: Caller, end: Callable[[], None]) -> Iterator[Any]:
+    while True:
+        with caller.blocking(end):
+            request = next(requests, _END)
+        if request is _END:
+            return
+        caller.check()
         yield request
 
 
-async def _checked_async(
-    requests: AsyncIterator[Any], fences: Fences, slot: int, term: int
-) -> AsyncIterator[Any]:
-    async for request in requests:
-        fences.check(slot, term)
+async def _checked_async(requests: AsyncIterator[Any], caller: Caller) -> AsyncIterator[Any]:
+    requests = aiter(requests)
+    while (request := await caller.wait(anext, requests, _END)) is not _END:
+        caller.check()
         yield request
+
+
+class _StreamContext:
+    """A `grpc.aio.ServicerContext` whose reads and writes can be interrupted."""
+
+    def __init__(self, context: Any, caller: Caller) -> None:
+        self._context = context
+        self._caller = caller
+
+    async def read(self) -> Any:
+        return await self._caller.wait(self._context.read)
+
+    async def write(self, message: Any) -> None:
+        await self._caller.wait(self._context.write, message)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
 
 
 def _unwrap_handler(handler: Handler) -> tuple[str, Callable[[Any, Any], Any]]:

@@ -10,11 +10,14 @@ is JSON with the error's `reason`, `message` and `facts`.
 """
 
 import json
+import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
+from coord.fencing.callers import Caller
 from coord.fencing.terms import SLOT_HEADER, TERM_HEADER, Fences, parse_headers
 
 __all__ = ["TermMiddleware", "WsgiTermMiddleware"]
@@ -41,19 +44,30 @@ class TermMiddleware:
         self._fences = fences
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        async with AsyncExitStack() as in_flight:
-            if scope["type"] == "http" and scope["method"] not in READ_METHODS:
-                request_headers = {
-                    name.decode("latin-1").lower(): value.decode("latin-1")
-                    for name, value in scope["headers"]
-                }
-                try:
-                    slot, term = parse_headers(request_headers)
-                    await in_flight.enter_async_context(self._fences.admitted_task(slot, term))
-                except (InvalidArgument, StaleTerm, Unavailable) as error:
-                    await _send_error(error, send)
-                    return
+        if scope["type"] != "http" or scope["method"] in READ_METHODS:
             await self._app(scope, receive, send)
+            return
+        request_headers = {
+            name.decode("latin-1").lower(): value.decode("latin-1")
+            for name, value in scope["headers"]
+        }
+        async with AsyncExitStack() as in_flight:
+            try:
+                slot, term = parse_headers(request_headers)
+                await in_flight.enter_async_context(self._fences.admitted_task(slot, term))
+            except (InvalidArgument, StaleTerm, Unavailable) as error:
+                await _send_error(error, send)
+                return
+            caller, more_body = Caller(self._fences, slot, term), True
+
+            async def receive_body() -> Message:
+                nonlocal more_body
+                # After the body, an application only listens for a disconnection.
+                message = await (caller.wait(receive) if more_body else receive())
+                more_body = message.get("more_body", False)
+                return message
+
+            await self._app(scope, receive_body, partial(caller.wait, send))
 
 
 class WsgiTermMiddleware:
@@ -87,19 +101,55 @@ class WsgiTermMiddleware:
                 ]
                 start_response(STATUS[type(error)], headers)
                 return [body]
+            caller, body_stream = Caller(self._fences, slot, term), environ.get("wsgi.input")
+            connection = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
+            disconnect = partial(_disconnect, connection or body_stream)
+            environ["wsgi.input"] = _Input(body_stream, partial(caller.blocking, disconnect))
             response = self._app(environ, start_response)
-            return _FencedResponse(response, in_flight.pop_all())
+            chunks = in_flight.enter_context(closing(caller.sending(response, disconnect)))
+            return _FencedResponse(response, chunks, in_flight.pop_all())
+
+
+def _disconnect(connection: Any) -> None:
+    """Does nothing if the server does not expose its socket."""
+    with (
+        suppress(AttributeError, OSError, ValueError),
+        socket.fromfd(connection.fileno(), socket.AF_INET, socket.SOCK_STREAM) as duplicate,
+    ):
+        duplicate.shutdown(socket.SHUT_RDWR)
+
+
+class _Input:
+    """`wsgi.input`, with each read inside `waiting()`."""
+
+    def __init__(self, stream: Any, waiting: Callable[[], Any]) -> None:
+        self._stream = stream
+        self._waiting = waiting
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._stream, name)
+        return self._waiting()(found) if name.startswith("read") else found
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self
+
+    def __next__(self) -> bytes:
+        line: bytes = self.readline()
+        if not line:
+            raise StopIteration
+        return line
 
 
 class _FencedResponse:
     """Keeps the request in flight until the response is sent: the application may still write."""
 
-    def __init__(self, response: Iterable[bytes], in_flight: ExitStack) -> None:
+    def __init__(self, response: object, chunks: Iterator[bytes], in_flight: ExitStack) -> None:
         self._response = response
+        self._chunks = chunks
         self._in_flight = in_flight
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._response)
+        return self._chunks
 
     def close(self) -> None:
         """Called by the server in every case."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeVar
 
 from coord.errors import InvalidArgument, OutcomeUnknown
-from coord.fencing.postgres.schema import STALE, STATEMENTS
+from coord.fencing.postgres.schema import LIMIT_IDLENESS, STALE, STATEMENTS
 from coord.fencing.terms import stale_term_error
 
 Result = TypeVar("Result")
@@ -68,7 +68,10 @@ class Adapter(Protocol):
 
 async def install(adapter: Adapter) -> None:
     adopt = adapter.in_implicit_transaction() and not await adapter.has_written()
+    commits = adopt or not adapter.in_transaction()
     async with _finishing(adapter) if adopt else adapter.transaction():
+        if commits:  # The caller's own transaction, such as a migration, may pause for longer.
+            await adapter.execute(f"SELECT {LIMIT_IDLENESS}")
         for statement in STATEMENTS:
             await adapter.execute(statement)
 
