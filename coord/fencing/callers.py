@@ -48,6 +48,8 @@ class Caller:
         except RuntimeError:  # An ASGI server may use Trio.
             return await transfer(*arguments)
 
+        timer: asyncio.TimerHandle
+
         def check() -> None:
             nonlocal timer
             if self.expire_if_stale():

@@ -22,6 +22,7 @@ def pack_programs(root: Path) -> bytes:
             name = named[1] if named else f"{page.stem}-{position}.py"
             assert name not in sources, f"two recipes are named {name}"
             sources[name] = block
+    sources["docstrings.py"] = f"DOCSTRINGS = {list(_docstrings_with_examples(root))!r}\n"
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz") as archive:
         for name, source in sorted(sources.items()):
@@ -29,6 +30,14 @@ def pack_programs(root: Path) -> bytes:
             info.size = len(source.encode())
             archive.addfile(info, io.BytesIO(source.encode()))
     return packed.getvalue()
+
+
+def _docstrings_with_examples(root):
+    for path in sorted(root.glob("coord/client/**/*.py")):
+        for node in ast.walk(ast.parse(path.read_text())):
+            text = node.value if isinstance(node, ast.Constant) else None
+            if isinstance(text, str) and re.search(r"(>>>|\.\.\.) .*coord\.", text):
+                yield text
 
 
 @cache

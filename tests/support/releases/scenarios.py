@@ -164,6 +164,23 @@ def locks(host, name):
     assert f"sent x {term + 1}\nsent y {term + 1}\nsent {term + 2}\n" in program.finish()
 
 
+@runs("docstrings.py")
+def docstrings(host, _):
+    host.script("""
+        import asyncio, contextlib, doctest, coord.sync
+        from docstrings import DOCSTRINGS
+
+        assert DOCSTRINGS
+        for text in DOCSTRINGS:
+            with contextlib.ExitStack() as stack:
+                if "client.primary(" in text:
+                    member = coord.sync.Member("payments", "gateway-1", address="10.0.0.1:9001")
+                    stack.enter_context(member).until_primary()
+                test = doctest.DocTestParser().get_doctest(text, globals(), "example", None, 0)
+                assert not doctest.DocTestRunner().run(test).failed
+    """).finish()
+
+
 @runs("guarantees-0.py")
 def guarded_write(host, name):
     host.sql("ledger.db", "CREATE TABLE payments (id, amount)")
