@@ -201,3 +201,18 @@ async def test_either_remedy_lets_a_helper_outlive_the_term(kind, track_work, ca
         await member.demote()
         assert not (task and task.done())
     assert "to stop the work" not in caplog.text
+
+
+async def test_work_that_stops_what_it_has_started_gets_no_warning(caplog, monkeypatch):
+    async def work(grant):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(asyncio.sleep(600))
+            await coord.run_blocking(lambda stop: stop.wait())
+
+    monkeypatch.setattr("coord.client.callbacks.spawned.NOTICE_S", 30)
+    async with coord.testing.Member("payments", "a") as member:
+        running = asyncio.create_task(member.run_while_primary(work))
+        await member.promote()
+        await member.demote()
+    await running
+    assert "to stop the work" not in caplog.text

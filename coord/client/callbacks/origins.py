@@ -28,6 +28,8 @@ INTERMEDIARY = re.compile(
     r"|unittest\.mock|coord\.client\.callbacks\.(origins|spawned|tracking|blocking_calls)"
 )
 """Modules that start something on behalf of their caller."""
+_passes_on = lru_cache(1024)(INTERMEDIARY.match)
+SUSPENDS = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 HOLDERS = ("_self_wrapper", "_partialmethod", "__partialmethod__")  # Of wrapt and functools.
 VENDORED = r"(_?vendor(?:ed)?|third[_-]?party)"
 
@@ -36,26 +38,31 @@ def callers(wrappers: list[object]) -> Iterator[FrameType]:
     """The stack, up to the SDK or the first coroutine that does not act for its caller."""
     for frame, _ in walk_stack(inner := sys._getframe(1)):
         module, code = module_of(frame), frame.f_code
-        waits = code.co_flags & inspect.CO_COROUTINE and code not in wrappers
+        waits = code.co_flags & SUSPENDS and code not in wrappers
         awaited, inner = inner, frame
         if waits and awaited.f_code.co_flags & inspect.CO_COROUTINE:
             given = map(frame.f_locals.get, code.co_varnames[: code.co_argcount] + code.co_freevars)
             if any(type(one) is CoroutineType and one.cr_frame is awaited for one in given):
                 continue  # As in a tracer's `await coroutine`.
         yield frame
-        if (waits or module.startswith(("asyncio.", "coord."))) and not INTERMEDIARY.match(module):
+        if (waits or module.startswith(("asyncio.", "coord."))) and not _passes_on(module):
             return
 
 
 def starters(functions: str) -> list[FrameType]:
     """The stack from the caller of the named functions, or of whatever has replaced them."""
+    caller = sys._getframe(1)
+    while caller.f_back and not caller.f_code.co_flags & SUSPENDS and _passes_on(module_of(caller)):
+        caller = caller.f_back
+    if functions and caller.f_code.co_flags & SUSPENDS and not _passes_on(module_of(caller)):
+        return [caller]  # The usual case, and several times as fast.
     wrappers = [code for name in functions.split() for code in _codes(*name.split("."))]
     frames: list[FrameType] = []
     for frame in callers(wrappers.copy()):
         if frame.f_code in wrappers:
             wrappers.remove(frame.f_code)  # Further out, the same code wraps something else.
             frames.clear()
-        elif not INTERMEDIARY.match(module_of(frame)):
+        elif not _passes_on(module_of(frame)):
             frames.append(frame)
     return frames
 

@@ -13,7 +13,8 @@ from coord.logqueue import sdk_logger
 log = sdk_logger("coord.client.callbacks")
 
 PRUNE_ABOVE = 64
-NOTICES_MAX = 20
+LINES_MAX = 20
+NOTICE_S = 0.1
 POLL_MS = 10
 """How often to check whether everything has ended. Threads and processes do not report that."""
 REMEDY = (
@@ -85,10 +86,8 @@ class Spawned:
 
     def active(self) -> list[Item]:
         """What works at this instant, even if the event loop is blocked or closed."""
-        items = self._prune().values()
-        return [
-            one for one in items if not one.task or getattr(one.task.get_coro(), "cr_running", 0)
-        ]
+        coroutines = ((one, one.task and one.task.get_coro()) for one in self._prune().values())
+        return [one for one, coro in coroutines if getattr(coro, "cr_running", not one.task)]
 
     def processes(self) -> list[Process]:
         return [started for started in self._prune() if isinstance(started, Process)]
@@ -112,11 +111,16 @@ class Spawned:
         for item in self.running():
             if item.task and item.task.cancelling() and not again:
                 continue  # The application has stopped it.
-            cancelled = item.task and (again or not item.shielded) and item.task.cancel()
-            if item.origin not in self.notices and len(self.notices) < NOTICES_MAX:
-                what = f"{'cancels' if cancelled else 'waits for'} {describe(item)}"
-                self.notices[item.origin] = f"to stop the work, coord {what}. {REMEDY}"
-                log.warning("%s", self.notices[item.origin])
+            if item.task and (again or not item.shielded):
+                item.task.cancel()
+                self._log("cancels", item)
+            else:  # Not for what is ending just now.
+                asyncio.get_running_loop().call_later(NOTICE_S, self._log, "waits for", item)
+
+    def _log(self, verb: str, item: Item) -> None:
+        if len(self.notices) < LINES_MAX and not (item.origin in self.notices or item.has_ended()):
+            self.notices[item.origin] = f"to stop the work, coord {verb} {describe(item)}. {REMEDY}"
+            log.warning("%s", self.notices[item.origin])
 
     def _current(self) -> Item | None:
         return self._items.get(asyncio._get_running_loop() and asyncio.current_task())

@@ -24,19 +24,20 @@ from coord.client.callbacks.spawned import Item
 
 _owners: WeakKeyDictionary[object, Call] = WeakKeyDictionary()
 """For the threads and jobs that are about to run."""
-_CLASSES = {repr(one): one for one in object.__subclasses__() if type(one) is type}
+_CLASSES = [one for one in object.__subclasses__() if one.__name__ in ("Thread", "Popen")]
 """The originals, even if a test has replaced them with mocks."""
 
 
 def install(loop: asyncio.AbstractEventLoop) -> None:
     _wrap(threading, "_start_new_thread", _start_thread)
     _wrap(threading, "_start_joinable_thread", _start_thread)  # From Python 3.13.
-    _wrap(_CLASSES["<class 'threading.Thread'>"], "_bootstrap_inner", _run)
+    for original in _CLASSES:
+        _wrap(original, "_bootstrap_inner", _run)
+        _wrap(original, "_execute_child", _start_process)
     _wrap(thread._WorkItem, "run", _run)
     _wrap(thread._WorkItem, "__init__", _submit)
     _wrap(process._WorkItem, "__init__", _submit)
     _wrap(BaseProcess, "start", _start_process)
-    _wrap(_CLASSES["<class 'subprocess.Popen'>"], "_execute_child", _start_process)
     _wrap(asyncio.subprocess.Process, "__init__", _start_process)  # uvloop does not use Popen.
     _wrap(type(loop), "create_task", _create_task)
     _wrap(loop, "create_task", _create_task)  # Only if another tool has replaced it there.
