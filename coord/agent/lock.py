@@ -7,9 +7,7 @@ agent's guardian enforces that. Unlike the agent, this never restarts or hands o
 import asyncio
 import logging
 import os
-import re
 import signal
-import socket
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -20,17 +18,17 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
-from coord.api.v1 import member_pb2
 from coord.client import aio, records
+from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id
+from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
 from coord.client.session import LeaseTracker
 from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
-from coord.errors import Conflict
+from coord.errors import Conflict, NotFound
 from coord.host_clock import member_clock
 from coord.interfaces import MemberMs
-from coord.system import SystemRandomSource
 
 log = logging.getLogger("coord.agent")
 
@@ -53,6 +51,8 @@ class LockRequest:
     wait: bool
     """Whether to wait while other members hold all slots."""
     wait_timeout_ms: int | None
+    create: bool
+    min_hold_ms: int
     join_timeout_ms: int
     stop_timeout_ms: int
     endpoints: Sequence[str]
@@ -94,8 +94,8 @@ class LockedCommand:
         """Call in a running event loop, in the main thread."""
         # A witness would report this process's death while the command is still running.
         os.environ.pop(WITNESS_VARIABLE, None)
-        suffix = f"{os.getpid()}-{SystemRandomSource().token(4).hex()}"
-        host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())
+        name = new_member_id()
+        suffix = "-".join(name.split("-")[-2:])
         self._request = request
         self._clock = member_clock()
         self._guardian = OwnGuardian(f"coord-lock-{suffix}", request.environment)
@@ -110,7 +110,7 @@ class LockedCommand:
         tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
         self._member = aio.Member(
             request.group,
-            f"lock-{host}-{suffix}",
+            name,
             endpoints=request.endpoints,
             tls=request.tls,
             token=request.token,
@@ -123,8 +123,8 @@ class LockedCommand:
             clock=self._clock,
             tracker=tracker,
         )
-        self._member._open_request.lock = (
-            member_pb2.LOCK_MODE_WAIT if request.wait else member_pb2.LOCK_MODE_NO_WAIT
+        request_lock(
+            self._member, wait=request.wait, create=request.create, min_hold_ms=request.min_hold_ms
         )
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
@@ -165,11 +165,16 @@ class LockedCommand:
         await self._processes.open()
         try:
             await stack.enter_async_context(self._member)
+        except NotFound:
+            if self._request.create:
+                raise not_created(self._request.group) from None
+            raise
         except Conflict as refusal:
             if (holder := refusal.facts.get("holder")) is None:
                 raise
             self._finish(NotAcquired([holder] if holder else [], refusal.message))
             return
+        check_min_hold(self._member)
         self._member.set_update_callback(self._on_update)
         self._apply(self._supervisor.joined(self._now()))
         self._on_update()
@@ -194,6 +199,8 @@ class LockedCommand:
             self._processes.send_signal(self._program, number)
 
     def _on_promote(self, granted: records.Grant) -> None:
+        if self._request.min_hold_ms and not self._member._require_runner().has_min_hold:
+            return  # `_join` raises.
         if self._program is None and self._member.term(granted.slot) == granted.term:
             self._apply(self._supervisor.promoted(self._now(), Grant(granted.slot, granted.term)))
             self._on_update()
@@ -272,9 +279,14 @@ class LockedCommand:
             primary=member,
         )
         self._grant = grant
+        note_acquired(self._member)
         self._program = self._processes.run(
             request.command,
-            {**context.environment(), ENDPOINTS_VARIABLE: ",".join(request.endpoints)},
+            {
+                **context.environment(),
+                ENDPOINTS_VARIABLE: ",".join(request.endpoints),
+                ENCLOSING_VARIABLE: " ".join([*enclosing_holders(), member]),
+            },
             main=True,
             stop=(signal.SIGTERM, request.stop_timeout_ms),
             tree=True,

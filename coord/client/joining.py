@@ -74,6 +74,8 @@ class Joiner:
         """Whether there has been a session."""
         self.group_is_missing = False
         """The nodes have said so since the last session opened."""
+        self.has_min_hold = False
+        """The nodes have recorded the minimum hold that a lock asked for."""
         self.requested_ms: MemberMs | None = None
         """When the first request began. None after a second one, because Opened does not say which
         request it answers."""
@@ -216,6 +218,7 @@ class Joiner:
 
     def handle_opened(self, opened: member_pb2.Opened) -> None:
         self._registration.opened(opened.resume_token)
+        self.has_min_hold = opened.has_min_hold
         self.has_joined, self._timeouts, self._reopen_ms = True, 0, REOPEN_MS
         self._unanswered = self.group_is_missing = False
         self._monitor.confirmed()
@@ -232,14 +235,15 @@ class Joiner:
         if not self._registration.pending:
             return
         repeated, self._last_error = str(error) == self._last_error, str(error)
-        if isinstance(error, Rejected) and not isinstance(error, TooMuch):
+        is_busy = isinstance(error, TooMuch) and "group" not in error.facts
+        if isinstance(error, Rejected) and not is_busy:
             self._unanswered = False
         if self._leaving() and not self._unanswered:
             self._registration.pending = False
             self._changes.notify()
         elif isinstance(error, SessionLost):
             self.request_session()  # This request's session has already ended.
-        elif isinstance(error, TooMuch) or not isinstance(error, Rejected):
+        elif is_busy or not isinstance(error, Rejected):
             self._streams.switch_node()
         elif not self.has_joined and not self._in_background:
             self._registration.pending = False

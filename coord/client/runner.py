@@ -199,6 +199,10 @@ class SessionRunner:
         return self._joiner.group_is_missing
 
     @property
+    def has_min_hold(self) -> bool:
+        return self._joiner.has_min_hold
+
+    @property
     def release_timeout_ms(self) -> int:
         return self._tracker.release_timeout_ms
 

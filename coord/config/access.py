@@ -4,6 +4,7 @@ The rules are part of the configuration, not of the replicated state. So they ap
 majority, no API call can lock an administrator out, and a backup grants no access.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import IntEnum
 from hashlib import sha256
@@ -43,9 +44,16 @@ class Access:
     is used only in the audit log."""
     role: Role = Role.VIEWER
     groups: tuple[str, ...] = ()
-    """The groups of a member or router. Empty: all."""
+    """The groups of a member or router; see `covers`."""
     token_sha256: str = ""
     """Hex digest of the entry's token. Empty: only a certificate is accepted."""
+
+
+def covers(groups: Collection[str], name: str) -> bool:
+    """Whether an entry's `groups` include this one. "invoice-*" stands for all names with that
+    prefix, and an empty list for all names."""
+    prefixes = (one[:-1] for one in groups if one.endswith("*") and one != "*")
+    return not groups or name in groups or name.startswith(tuple(prefixes))
 
 
 def token_digest(token: str) -> str:

@@ -60,6 +60,13 @@ def _read_rule(table: Table) -> Access:
         table.error(
             "groups", "applies only to members and routers; the other roles cover all groups"
         )
+    for group in groups:
+        if not NAME.fullmatch(group.removesuffix("*")):
+            table.warn(
+                "groups",
+                f"{group!r} matches no group",
+                'write a name, or a prefix such as "invoice-*"; for all groups, omit the key',
+            )
     if token and digest is None:
         table.error(
             "token",

@@ -469,6 +469,15 @@ class EndRouterWait:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class EndMinHold:
+    """The minimum hold of the slots with these terms has passed. From feature level 10."""
+
+    group: GroupName
+    terms: tuple[Term, ...] = ()
+    at_ms: WallMs = WallMs(0)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class EndPreparation:
     """The release request with this log index lets its routers drain. From feature level 8."""
 
@@ -522,4 +531,5 @@ Command: TypeAlias = (
     | ReportLoss
     | AdvanceRestart
     | CheckReceipt
+    | EndMinHold
 )

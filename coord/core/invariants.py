@@ -4,6 +4,7 @@ The simulator checks them at intervals, and `coordctl verify` checks them on a l
 """
 
 from coord.core.ids import NO_SESSION
+from coord.core.locks import is_disposable
 from coord.core.state import Group, State
 
 
@@ -15,6 +16,11 @@ def check(state: State) -> list[str]:
     ceiling = state.last_term
     for group in state.groups.values():
         violations += [f"{group.name}: {problem}" for problem in _check_failsafe(group)]
+        in_use = group.failsafe or any(
+            m.session for m in state.members.get(group.name, {}).values()
+        )
+        if group.temporary and is_disposable(group) and not in_use:
+            violations.append(f"the temporary group {group.name} is left over")
         for index, slot in enumerate(group.slots):
             where = f"{group.name}/{index}"
             if slot.term > ceiling:

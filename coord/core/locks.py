@@ -3,6 +3,13 @@
 A *lock session* is one use of a lock. It gets at most one slot, once, and leaves no member record.
 A *lock group* (`Group.lock`) has no member of a service, live or departed, so its slots are free
 rather than without a primary. `coord.core.fsm.locks` grants them.
+
+A *temporary group* is a lock group that a use has created, with the default settings. The entry
+that leaves it unused removes it. All groups take their terms from one counter, so nothing has to be
+remembered about its name.
+
+A *minimum hold* keeps a slot from being granted again until some time after a lock got it. It
+outlasts that lock's session. `coord.core.planning.min_holds` ends it.
 """
 
 import re
@@ -11,6 +18,7 @@ from coord.core.ids import NO_SESSION, SessionId
 from coord.core.records import replace
 from coord.core.state import (
     LOCK_LEVEL,
+    LOCK_OPTIONS_LEVEL,
     Cause,
     FailoverMode,
     Group,
@@ -22,6 +30,7 @@ from coord.core.state import (
     State,
 )
 
+MIN_HOLD_MAX_MS = 7 * 24 * 3600 * 1000
 UNMARKED_NAME = re.compile(r"lock-[A-Za-z0-9.-]*-(?P<pid>[0-9]+)-[0-9a-f]{8}")
 """The member ID of a use that the nodes have not recorded as one: it came from an earlier
 `coordctl lock`, or before `LOCK_LEVEL`."""
@@ -29,6 +38,8 @@ UNMARKED_NAME = re.compile(r"lock-[A-Za-z0-9.-]*-(?P<pid>[0-9]+)-[0-9a-f]{8}")
 
 def normalize(state: State, opening: Opening) -> Opening:
     """Recognizes an unmarked use of a lock, and drops the options that do not apply to locks."""
+    if state.feature_level < LOCK_OPTIONS_LEVEL or not opening.lock:
+        opening = replace(opening, create=False, min_hold_ms=0)
     if state.feature_level < LOCK_LEVEL:
         return replace(opening, lock=LockMode.NONE)  # An older node does not see the field.
     if not opening.lock and not is_unmarked_use(opening):
@@ -75,6 +86,21 @@ def awaits_operator(group: Group, vacant_cause: Cause) -> bool:
     """In manual mode, a lock whose holder has crashed is not free until an operator grants it."""
     crashed = vacant_cause in (Cause.EXPIRED, Cause.WITNESSED)
     return crashed and group.spec.failover == FailoverMode.MANUAL
+
+
+def keeps_min_hold(slot: Slot, cause: Cause) -> bool:
+    """Whether the slot stays reserved when its owner ends. An operator's move overrides that."""
+    return bool(slot.min_hold_ms) and not slot.release and cause != Cause.ASSERTED
+
+
+def describe_min_hold(slot: Slot) -> str:
+    """The text is replicated state."""
+    return f"the minimum hold of {slot.min_hold_ms} ms that {slot.last_member} set has not ended"
+
+
+def is_disposable(group: Group) -> bool:
+    """Whether the group is removed once no member can be working in it."""
+    return group.deleting or (group.temporary and not (group.pause or group.slots[0].min_hold_ms))
 
 
 def is_held_by_lock(state: State, slot: Slot) -> bool:

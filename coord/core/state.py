@@ -120,6 +120,8 @@ class Slot:
     """The owner has a `Session.not_serving`. From feature level 8."""
     loss_report: str = field(default="", repr=False)
     """Why the owner expects to lose this term, for the transition. From feature level 8."""
+    min_hold_ms: int = field(default=0, repr=False)
+    """That of the lock that got this term, until it has passed. From feature level 10."""
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -170,6 +172,8 @@ class Session:
     not_serving_since_ms: WallMs = field(default=WallMs(0), repr=False)
     lock: bool = field(default=False, repr=False)
     """It is one use of a lock."""
+    min_hold_ms: int = field(default=0, repr=False)
+    """See `coord.core.locks`. From feature level 10."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,6 +200,9 @@ class Opening:
     host_clock: str = field(default="", repr=False)
     reports_serving: bool = field(default=False, repr=False)
     lock: LockMode = field(default=LockMode.NONE, repr=False)
+    create: bool = field(default=False, repr=False)
+    """A lock asks for a temporary group if there is none. From feature level 10."""
+    min_hold_ms: int = field(default=0, repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -400,6 +407,10 @@ class Group:
     """Only locks use it (see `coord.core.locks`). From feature level 8."""
     restarts: tuple[Restart, ...] = field(default=(), repr=False)
     """The latest rolling restarts, oldest first. From feature level 8."""
+    temporary: bool = field(default=False, repr=False)
+    """See `coord.core.locks`. From feature level 10."""
+    creator: str = field(default="", repr=False)
+    """While it is temporary: the identity whose limit it counts towards."""
 
     @property
     def restart(self) -> Restart | None:
@@ -458,6 +469,8 @@ RECEIPT_LEVEL = 9
 """From this feature level, the cluster issues receipts and `CheckReceipt` is accepted."""
 REPLACEMENT_LEVEL = 9
 """From this feature level, `Failsafe.earlier` is recorded."""
+LOCK_OPTIONS_LEVEL = 10
+"""From this feature level, a lock can create a temporary group and have a minimum hold."""
 ROUTED_SLOT = SlotIndex(0)
 """The slot that routers follow."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
@@ -591,6 +604,10 @@ class State:
             marks=self.marks,
             rollback=self.rollback,
         )
+
+    def permanent_groups(self) -> dict[GroupName, Group]:
+        """The groups that an operator or a configuration file has created."""
+        return {name: group for name, group in self.groups.items() if not group.temporary}
 
     def session_of(self, group: GroupName, member: MemberId) -> Session | None:
         """The member's live session, if it has one."""

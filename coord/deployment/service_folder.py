@@ -18,7 +18,7 @@ from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.settings import CheckKind
 from coord.agent.virtual_ip.plan import moves_address
 from coord.config import Config
-from coord.config.access import Role
+from coord.config.access import Role, covers
 from coord.config.load import read_text
 from coord.deployment import keys
 from coord.deployment.inventory import Service
@@ -163,7 +163,7 @@ class ServiceFolder:
         if not any(
             rule.name == identity
             and rule.role == Role.MEMBER
-            and self._service.name in (rule.groups or [self._service.name])
+            and covers(rule.groups, self._service.name)
             for rule in security.access
         ):
             raise ConfigError(

@@ -465,11 +465,11 @@ class Leader:
                     self._serving.remove(session)
                 case FailsafeChanged(name) if self.phase is not LeaderPhase.ACTIVE:
                     self.planner.follow_wait(state, name, self._leases.now_ms)
+                case GroupChanged(name) if name not in state.groups:
+                    self._progress.latest.pop(name, None)
+                    self._decided_ms.pop(name, None)
                 case GroupChanged(name) if name in self._progress.latest:
-                    if name in state.groups:
-                        self._progress.mark_changed(name)
-                    else:
-                        del self._progress.latest[name]
+                    self._progress.mark_changed(name)
                 case NodesChanged():  # The feature level may have been raised.
                     self._serving.touch_all()
                     for name in self._progress.latest:

@@ -82,6 +82,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         (),
     ),
     "coord_diverged_nodes": ("Nodes whose state or log differs from the others'.", ()),
+    "coord_temporary_groups": (
+        "Groups that locks have created and still use. They have no series of their own.",
+        (),
+    ),
     "coord_feature_level": (
         "Version of the rules that the cluster follows; 0 if it is below 3.",
         (),
@@ -323,8 +327,10 @@ class Metrics:
             yield name, (), self._counts[name]
         if self._stale_terms:  # Resources may check terms locally, so 0 would mislead.
             yield "coord_stale_terms_refused_total", (), self._stale_terms
+        groups = self._coordinator.state.groups.values()
+        yield "coord_temporary_groups", (), sum(group.temporary for group in groups)
         stale = bool(measure_freshness(self._coordinator).cause)
-        for name in list(self._coordinator.state.groups):
+        for name in self._coordinator.state.permanent_groups():
             if group := self._coordinator.state.groups.get(name):
                 yield from _sample_settings(group)
                 if stale:
@@ -360,19 +366,18 @@ class Metrics:
                     self._counts["coord_heartbeats_committed_total"] += len(event.handles)
                     self._counts["coord_heartbeats_refused_total"] += len(event.not_renewed)
                 case Moved(transition) if transition.index > after:
+                    group = self._coordinator.state.groups.get(transition.group)
+                    if group is None or group.temporary:
+                        continue
                     if has_successor(transition):
                         self._transitions[transition.group, transition.cause] += 1
-                    elif transition.cause in OUTAGES and not self._is_lock(transition.group):
+                    elif transition.cause in OUTAGES and not group.lock:
                         self._vacancies[transition.group] += 1
                 case TakenOver(transition) if transition.index > after:
                     if transition.cause != Cause.VACANT:
                         self._observe_failover(transition)
                 case _:
                     pass
-
-    def _is_lock(self, name: GroupName) -> bool:
-        group = self._coordinator.state.groups.get(name)
-        return group is not None and group.lock
 
     def _observe_failover(self, transition: Transition) -> None:
         cause = transition.cause.name.lower()

@@ -22,6 +22,7 @@ from coord.core.ids import (
     SessionId,
     WallMs,
 )
+from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.core.serving import slot_state, state_detail
 from coord.core.slo import summarize_delays
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
@@ -128,6 +129,9 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
             f"lock has the unknown value {request.lock}; is the client newer than this node?",
             field="lock",
         )
+    min_hold_ms = duration_from_proto(request.min_hold) if request.HasField("min_hold") else 0
+    if not 0 <= min_hold_ms <= MIN_HOLD_MAX_MS:
+        raise InvalidArgument("min_hold must be from 0 to 7 days", field="min_hold")
     # A token of the wrong length is treated like a wrong one: the session does not resume.
     resume = request.resume_token if len(request.resume_token) == SESSION_ID_BYTES else b""
     return Opening(
@@ -150,6 +154,8 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         reports_serving=request.reports_serving,
         resume=SessionId(resume),
         lock=LockMode(request.lock),
+        create=request.create,
+        min_hold_ms=0 if request.withdrawn else min_hold_ms,
     )
 
 
@@ -260,6 +266,7 @@ def group_to_proto(state: State, group: Group) -> types_pb2.Group:
         pause=None if group.pause is None else pause_to_proto(group.pause),
         deleting=group.deleting,
         lock=group.lock,
+        temporary=group.temporary,
         routers=[
             types_pb2.Router(id=router.id, address=router.address, protocol=router.protocol)
             for router in group.routers
@@ -269,6 +276,8 @@ def group_to_proto(state: State, group: Group) -> types_pb2.Group:
     detailed: set[Handle] = set()
     for index, slot in enumerate(group.slots):
         added = add(**_slot_fields(index, slot, sessions.get(slot.owner)))
+        if slot.min_hold_ms:
+            added.min_hold_until.CopyFrom(timestamp_to_proto(slot.granted_at_ms + slot.min_hold_ms))
         if slot.not_serving and slot.owner not in detailed:
             added.state_detail = state_detail(slot, sessions.get(slot.owner))
             if len(group.slots) > DETAILED_SLOTS_MAX:

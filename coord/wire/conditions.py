@@ -123,7 +123,10 @@ def _assess_lock(group: types_pb2.Group) -> Assessment:
         return Assessment(Condition.WARNING, warning)
     held = sum(bool(member.slots) for member in group.members)
     if not held:
-        return Assessment(Condition.OK, "free")
+        reserved = all(slot.HasField("min_hold_until") for slot in group.slots)
+        return Assessment(
+            Condition.OK, "in its minimum hold" if reserved and group.slots else "free"
+        )
     summary = "held" if group.spec.slots <= 1 else f"{held} of {group.spec.slots} held"
     waiting = len(group.members) - held
     return Assessment(Condition.OK, f"{summary}, {waiting} waiting" if waiting else summary)

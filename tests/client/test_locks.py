@@ -27,6 +27,9 @@ from tools.polling import eventually, wait_for
 pytestmark = pytest.mark.slow
 
 SETTINGS = """
+[timing]
+lease_default = "60s"
+
 [[group]]
 name = "jobs"
 lease = "60s"
@@ -440,3 +443,53 @@ def test_uses_share_one_stream_and_leave_nothing_behind():
     for _ in range(2 * IDLE_MAX):
         use(token=lambda: "a-new-function-each-time")
     assert len(connections._open) == IDLE_MAX
+
+
+async def test_a_lock_decorates_functions(cluster, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("COORD_CLUSTER", "other")  # A module may be imported before its settings.
+
+        @coord.sync.lock("jobs")
+        def blocking(divisor):
+            return len(sessions()) / divisor
+
+        @coord.lock("jobs")
+        async def awaited(divisor):
+            await asyncio.sleep(0)
+            return len(sessions()) / divisor
+
+    assert (blocking(1), await awaited(divisor=2), blocking.__name__) == (1, 0.5, "blocking")
+    with pytest.raises(ZeroDivisionError):
+        blocking(0)
+    assert not sessions()
+    for lock, function in (
+        (coord.lock, blocking),
+        (coord.sync.lock, awaited),
+        (coord.sync.lock, lambda: (yield)),
+    ):
+        with pytest.raises(InvalidArgument, match="cannot decorate"):
+            lock("jobs")(function)
+    with pytest.raises(InvalidArgument, match="outside the lock"):
+        coord.sync.lock("jobs")(lambda: awaited(1))()
+
+
+def test_a_minimum_hold_outlasts_the_command():
+    assert coordctl("lock", "cron", "--create", "--min-hold", "1h", "--", "true").returncode == 0
+    with pytest.raises(LockTimeout, match="minimum hold of 3600000 ms"):
+        use("cron", create=True, timeout_ms=0)
+    assert use(min_hold_ms=100) < use(timeout_ms=30_000)
+    for bad in (-1, "1m", 1 << 40):
+        with pytest.raises(InvalidArgument, match="min_hold_ms"):
+            coord.lock("jobs", min_hold_ms=bad)
+
+
+def test_a_nested_command_says_so(programs):
+    inner = (COORDCTL, "lock", "jobs", "--", "true")
+    nested = coordctl("lock", "jobs", "--", COORDCTL, "lock", "pair", "--", *inner)
+    assert (nested.returncode, "nested" in nested.stderr) == (75, True)
+    source = "import coord.sync\nwith coord.sync.lock('jobs'): pass"
+    assert "taken twice" in coordctl("lock", "jobs", "--", sys.executable, "-c", source).stderr
+    with coord.sync.lock("jobs"):
+        child = programs.start(*inner)
+        child.expect("deadlock")
+    child.finish()

@@ -11,10 +11,13 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.config.access import token_digest
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster
+from coord.errors import LockTimeout, NotFound, PermissionDenied
 from tests.support.cluster.coordctl import invoke_coordctl
 from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
+from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -92,3 +95,40 @@ async def test_a_free_lock_is_normal_and_a_stopped_service_is_not(tmp_path):
             await member.until_primary()
         assert (await open_lock(next(stubs), "reports", "late", NO_WAIT))[1].opened.lock
         assert await firing_alerts(cluster) == {"CoordGroupWithoutPrimary"}
+
+
+async def test_a_member_creates_locks_within_its_prefix_and_they_survive_the_leader(tmp_path):
+    settings = (
+        f'[[access]]\nname = "billing"\nrole = "member"\ngroups = ["invoice-*"]\n'
+        f'token = "sha256:{token_digest("secret")}"\n[timing]\nlease_default = "60s"\n'
+    )
+    async with SecureCluster(tmp_path, settings) as cluster:
+        options = {
+            "endpoints": cluster.endpoints,
+            "tls": coord.Tls(ca=cluster.ca),
+            "token": "secret",
+        }
+
+        async def use(name, timeout_ms=0, **more):
+            async with coord.lock(
+                name, create=True, timeout_ms=timeout_ms, **options, **more
+            ) as grant:
+                return grant.term
+
+        async def only_the_hold_is_left():
+            status = await cluster.status(await cluster.leader())
+            return status and [(g.name, g.temporary) for g in status.groups] == [
+                ("invoice-2", True)
+            ]
+
+        first = await eventually(lambda: use("invoice-1"), ignoring=(NotFound,))
+        for name in ("invoice", "my-invoice-1"):
+            with pytest.raises(PermissionDenied):
+                await use(name)
+        await use("invoice-2", min_hold_ms=3_600_000)
+        await use("invoice-3", min_hold_ms=500)
+        await cluster.kill(await cluster.leader())
+        assert await use("invoice-1", 60_000) > first
+        with pytest.raises(LockTimeout, match="minimum hold"):
+            await use("invoice-2")
+        await eventually(only_the_hold_is_left)

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 import coord
-from coord.core.state import LOCK_LEVEL
-from coord.daemon.local import LocalCluster
-from coord.errors import LockTimeout, NotFound
+from coord.core.state import LOCK_LEVEL, LOCK_OPTIONS_LEVEL
+from coord.daemon.local import LocalCluster, Place
+from coord.errors import Conflict, LockTimeout, NotFound
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import releases_below
 from tools.polling import eventually
@@ -39,3 +39,24 @@ async def test_the_lock_works_with_old_nodes(previous_release, tmp_path):
         await use(0)
     assert events == sorted([*set(events)] * 2)
     assert len(events) == 12
+
+
+@releases_below(LOCK_OPTIONS_LEVEL)
+async def test_beside_an_old_node_the_new_options_are_clear_errors(previous_release, tmp_path):
+    settings = '[[group]]\nname = "jobs"\nlease = "60s"\n'
+    places = [run_from(previous_release), Place(), Place()]
+    cluster = LocalCluster(tmp_path / "cluster", settings=settings, places=places)
+
+    async def use(name, endpoint, **options):
+        async with coord.lock(name, endpoints=endpoint, discover=False, **options) as grant:
+            return grant
+
+    async with asyncio.timeout(100), cluster:
+        await eventually(lambda: use("jobs", cluster.endpoints), ignoring=(NotFound,))
+        for endpoint in cluster.endpoints[:2]:
+            with pytest.raises(NotFound, match="upgrade"):
+                await use("invoice-1", endpoint, create=True)
+            with pytest.raises(Conflict, match="upgrade"):
+                await use("jobs", endpoint, min_hold_ms=3_600_000)
+            await use("jobs", endpoint, create=True)
+        assert len(cluster.running) == 3

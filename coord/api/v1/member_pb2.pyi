@@ -59,7 +59,7 @@ class SessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., opened: _Optional[_Union[Opened, _Mapping]] = ..., open_failed: _Optional[_Union[OpenFailed, _Mapping]] = ..., acks: _Optional[_Union[Acks, _Mapping]] = ..., roles: _Optional[_Union[Roles, _Mapping]] = ..., release_requested: _Optional[_Union[ReleaseRequested, _Mapping]] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., redirect: _Optional[_Union[Redirect, _Mapping]] = ..., drill_requested: _Optional[_Union[DrillRequested, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
 
 class Open(_message.Message):
-    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving", "withdrawn", "lock")
+    __slots__ = ("group", "member", "request_id", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "resume_token", "witness", "drillable", "host_clock", "stopped_certificates", "reports_serving", "withdrawn", "lock", "create", "min_hold")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +87,8 @@ class Open(_message.Message):
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    CREATE_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     request_id: str
@@ -107,10 +109,12 @@ class Open(_message.Message):
     reports_serving: bool
     withdrawn: bool
     lock: LockMode
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ..., withdrawn: bool = ..., lock: _Optional[_Union[LockMode, str]] = ...) -> None: ...
+    create: bool
+    min_hold: _duration_pb2.Duration
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ..., host_clock: _Optional[str] = ..., stopped_certificates: _Optional[_Iterable[str]] = ..., reports_serving: bool = ..., withdrawn: bool = ..., lock: _Optional[_Union[LockMode, str]] = ..., create: bool = ..., min_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Opened(_message.Message):
-    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving", "lock")
+    __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm", "reports_serving", "lock", "has_min_hold")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -120,6 +124,7 @@ class Opened(_message.Message):
     MAX_CLOCK_DRIFT_PPM_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    HAS_MIN_HOLD_FIELD_NUMBER: _ClassVar[int]
     group: str
     member: str
     session_id: bytes
@@ -129,7 +134,8 @@ class Opened(_message.Message):
     max_clock_drift_ppm: int
     reports_serving: bool
     lock: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ..., reports_serving: bool = ..., lock: bool = ...) -> None: ...
+    has_min_hold: bool
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ..., reports_serving: bool = ..., lock: bool = ..., has_min_hold: bool = ...) -> None: ...
 
 class OpenFailed(_message.Message):
     __slots__ = ("group", "member", "reason", "message", "request_id", "metadata")

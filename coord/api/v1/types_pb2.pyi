@@ -199,7 +199,7 @@ class GroupSpec(_message.Message):
     def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since", "state", "state_detail")
+    __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since", "state", "state_detail", "min_hold_until")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -211,6 +211,7 @@ class Slot(_message.Message):
     MOVING_SINCE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     STATE_DETAIL_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_UNTIL_FIELD_NUMBER: _ClassVar[int]
     index: int
     term: int
     owner: str
@@ -222,7 +223,8 @@ class Slot(_message.Message):
     moving_since: _timestamp_pb2.Timestamp
     state: str
     state_detail: str
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ...) -> None: ...
+    min_hold_until: _timestamp_pb2.Timestamp
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ..., min_hold_until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state", "lock", "preference", "switchover_target", "restart_pending", "pending_settings", "settings", "warnings", "logins")
@@ -404,7 +406,7 @@ class Pause(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers", "lock")
+    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers", "lock", "temporary")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -420,6 +422,7 @@ class Group(_message.Message):
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    TEMPORARY_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -435,7 +438,8 @@ class Group(_message.Message):
     failsafe: FailsafeStatus
     routers: _containers.RepeatedCompositeFieldContainer[Router]
     lock: bool
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., lock: bool = ...) -> None: ...
+    temporary: bool
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., lock: bool = ..., temporary: bool = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol", "to")

@@ -20,6 +20,7 @@ from coord.cli.options import CliSettings, Command, parse_timeout
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
+from coord.client.locks.holders import enclosing_holders, may_be_ancestor
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError, NotFound
@@ -37,6 +38,15 @@ COMMAND_BYTES_MAX = 160 << 10
 @click.argument("command", nargs=-1, metavar="-- COMMAND...")
 @click.option("--no-wait", is_flag=True, help="Exit with 75 if another member holds the lease.")
 @click.option(
+    "--create", is_flag=True, help="If there is no such group, use a temporary one of that name."
+)
+@click.option(
+    "--min-hold",
+    type=parse_timeout,
+    metavar="DURATION",
+    help="Nobody else gets the lock until this long after this run did, even if it ends sooner.",
+)
+@click.option(
     "--stop-timeout",
     type=parse_timeout,
     default="5s",
@@ -53,6 +63,8 @@ def lock(
     group: str,
     command: tuple[str, ...],
     no_wait: bool,
+    create: bool,
+    min_hold: int | None,
     stop_timeout: int,
     no_discover: bool,
 ) -> None:
@@ -71,7 +83,8 @@ def lock(
 
     \b
     Exit codes: that of the command, or 128+N if signal N ended it. Otherwise:
-      75        not started: the lease was not free (--no-wait, --timeout)
+      75        not started: the lease was not free (--no-wait, --timeout), or is
+                held by the coordctl lock that runs this one
       76        the lease was lost, and the command was stopped
       126, 127  not started: the command is not executable, or was not found
       1 to 4    not started: as for other commands; 3 if there is no such group
@@ -80,15 +93,20 @@ def lock(
     Examples:
       coordctl lock migrations -- ./migrate --all
       coordctl lock reports --no-wait -- ./send-report    # in each host's crontab
+      coordctl lock invoice-1234 --create --min-hold 30s -- ./send-report
     """
     if sys.platform != "linux":
         raise click.UsageError("coordctl lock needs Linux to stop the command in time.")
     from coord.agent.lock import Exited, LockedCommand, LockRequest, Lost, NotAcquired, Outcome
+    from coord.core.locks import MIN_HOLD_MAX_MS
 
+    if min_hold and min_hold > MIN_HOLD_MAX_MS:
+        raise click.BadParameter("it must be at most 7 days.", param_hint="--min-hold")
     check_command(command, settings.args)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    cluster, slots, holders = read_group(settings, group)
+    cluster, slots, holders = read_group(settings, group, create)
     if len(holders) >= slots:
+        check_nesting(group, holders, no_wait)
         if no_wait:
             exit_not_acquired(group, holders)
         if sys.stderr and sys.stderr.isatty():
@@ -104,6 +122,8 @@ def lock(
         command=command,
         environment=INHERITED_ENVIRONMENT,
         wait=not no_wait,
+        create=create,
+        min_hold_ms=min_hold or 0,
         wait_timeout_ms=timeout_ms if no_wait or "timeout" in settings.explicit else None,
         join_timeout_ms=timeout_ms,
         stop_timeout_ms=stop_timeout,
@@ -147,7 +167,26 @@ def check_command(command: tuple[str, ...], args: tuple[str, ...]) -> None:
     exit_with(NOT_FOUND, f"command not found: {program!r}; check its path, and PATH")
 
 
-def read_group(settings: CliSettings, group: str) -> tuple[ClusterIdentity, int, list[str]]:
+def check_nesting(group: str, holders: list[str], no_wait: bool) -> None:
+    """Exit if the wait for these holders would never end, and warn if it might not."""
+    enclosing = enclosing_holders()
+    if set(holders) <= set(enclosing):
+        exit_with(
+            NOT_ACQUIRED,
+            f"'{group}' is held by {holders[0]}, the coordctl lock that runs this one; a lock "
+            f"cannot be nested, so remove one of the two. The command was not started",
+        )
+    if not no_wait and any(one in enclosing or may_be_ancestor(one) for one in holders):
+        click.echo(
+            f"coordctl: '{group}' is held by a process that has started this one; if that waits "
+            f"for this nested lock, it is a deadlock",
+            err=True,
+        )
+
+
+def read_group(
+    settings: CliSettings, group: str, create: bool
+) -> tuple[ClusterIdentity, int, list[str]]:
     """Return the cluster, the number of slots, and the owner of each held slot as confirmed by a
     quorum."""
     request = discovery_pb2.ListMembersRequest(group=group)
@@ -156,8 +195,10 @@ def read_group(settings: CliSettings, group: str) -> tuple[ClusterIdentity, int,
             members = cluster.call(request, discovery_pb2.ListMembersResponse).members
             found = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse)
         except NotFound:
-            create = f"coordctl group create {shlex.quote(group)}"
-            raise NotFound(f"there is no group '{group}'", next=create) from None
+            if create:
+                return cluster.guard.identity, 1, []
+            message = f"there is no group '{group}'; pass --create, or create it once"
+            raise NotFound(message, next=f"coordctl group create {shlex.quote(group)}") from None
     holders = [member.id for member in members for _ in member.slots]
     return cluster.guard.identity, len(found.group.slots), holders
 

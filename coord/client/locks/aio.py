@@ -1,19 +1,25 @@
 """`coord.lock`: the lock for asyncio, which cancels its block when the lease is ending."""
 
 import asyncio
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import wraps
 from types import TracebackType
-from typing import Unpack
+from typing import Any, ParamSpec, TypeVar, Unpack
 
-from coord.client.locks.blocks import Lock, LockGrant, LockOptions, lock_request, report_loss
-from coord.client.locks.use import LockRequest, LockUse
+from coord.client.locks.blocks import Lock, LockGrant, LockOptions, check_decorated, report_loss
+from coord.client.locks.use import LockUse
 from coord.errors import LockLost
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 def lock(
     group: str, *, timeout_ms: int | None = None, **options: Unpack[LockOptions]
-) -> AbstractAsyncContextManager[LockGrant[asyncio.Event], None]:
-    """Holds one of the group's slots for the duration of an `async with` block.
+) -> "AsyncLock":
+    """Holds one of the group's slots for the duration of an `async with` block, or of each call
+    of the coroutine function that it decorates.
 
     >>> async def report():
     ...     async with coord.lock("payments", timeout_ms=30_000) as grant:
@@ -26,15 +32,19 @@ def lock(
     Then it raises LockTimeout, which is also a TimeoutError. It raises Unavailable if no node
     answers, and NotFound if there is no such group.
 
+    With `create=True` the name needs no group: the nodes keep a temporary one while it is in use.
+    With `min_hold_ms`, nobody gets the lock until that long after this use did, even if the block
+    or the process ends sooner.
+
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
     LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
     `release_timeout`. A block that does not end then ends the process, as a member's work does.
 
-    The options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
+    The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
     `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. If `timeout_ms` is above 0, it is
     also the default of `open_timeout_ms`, but at least 5 s.
     """
-    return _AsyncLock(lock_request(group, timeout_ms, options))
+    return AsyncLock(group, timeout_ms, options)
 
 
 class _Interrupter:
@@ -75,10 +85,22 @@ class _Interrupter:
             self._cancelled = self._task.cancel()
 
 
-class _AsyncLock(Lock[asyncio.Event]):
-    def __init__(self, request: LockRequest) -> None:
-        super().__init__(request)
+class AsyncLock(Lock[asyncio.Event]):
+    def __init__(self, group: str, timeout_ms: int | None, options: LockOptions) -> None:
+        super().__init__(group, timeout_ms, options)
         self._interrupters: dict[LockUse, _Interrupter] = {}
+
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, T]]
+    ) -> Callable[P, Coroutine[Any, Any, T]]:
+        check_decorated(function, is_async=True)
+
+        @wraps(function)
+        async def locked(*args: P.args, **keywords: P.kwargs) -> T:
+            async with AsyncLock(*self._arguments):
+                return await function(*args, **keywords)
+
+        return locked
 
     async def __aenter__(self) -> LockGrant[asyncio.Event]:
         interrupter = _Interrupter()

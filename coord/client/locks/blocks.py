@@ -1,13 +1,14 @@
 """What `with` and `async with` have in common: a lock's options, its grant, and nested blocks."""
 
 import asyncio
+import inspect
 import os
 import threading
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import replace
-from math import inf
+from math import ceil, inf
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
 from coord.client.locks.connections import Target
@@ -16,6 +17,7 @@ from coord.client.records import Grant
 from coord.client.runtime.fork import require_usable_grpc
 from coord.client.transport.binding import CLUSTER_VARIABLE
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.errors import InvalidArgument, LockLost
 from coord.logqueue import sdk_logger
 
@@ -29,8 +31,10 @@ Event = TypeVar("Event", asyncio.Event, threading.Event)
 
 
 class LockOptions(TypedDict, total=False):
-    """The keyword arguments of `coord.Member` that a lock takes."""
+    """The further keyword arguments of a lock. All but the first two are those of `Member`."""
 
+    create: bool
+    min_hold_ms: int
     endpoints: str | Sequence[str] | None
     tls: Tls | None
     token: Token | None
@@ -72,10 +76,14 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
         raise TypeError(f"lock() got an unexpected keyword argument '{min(unknown)}'")
     if not isinstance(group, str) or not group:
         raise InvalidArgument(f"a lock needs the name of a group, not {group!r}")
-    is_number = isinstance(timeout_ms, int | float) and not isinstance(timeout_ms, bool)
-    if timeout_ms is not None and not (is_number and 0 <= timeout_ms < inf):
+    if timeout_ms is not None and not (_is_number(timeout_ms) and 0 <= timeout_ms < inf):
         raise InvalidArgument(
             f"timeout_ms must be 0 or more, or None to wait without a limit, not {timeout_ms!r}"
+        )
+    min_hold_ms = options.get("min_hold_ms", 0)
+    if not (_is_number(min_hold_ms) and 0 <= min_hold_ms <= MIN_HOLD_MAX_MS):
+        raise InvalidArgument(
+            f"min_hold_ms must be from 0 to {MIN_HOLD_MAX_MS} (7 days), not {min_hold_ms!r}"
         )
     tls = options.get("tls")
     target = Target(
@@ -93,7 +101,27 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
         timeout_ms=timeout_ms,
         open_timeout_ms=options.get("open_timeout_ms", open_timeout_ms),
         end_stuck_callbacks=options.get("end_stuck_callbacks", True),
+        create=bool(options.get("create")),
+        min_hold_ms=ceil(min_hold_ms),
     )
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def check_decorated(function: Callable[..., object], *, is_async: bool) -> None:
+    """Raises InvalidArgument if the function's body would run outside the lock."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        problem = "it contains `yield`; take the lock inside it"
+    elif inspect.isclass(function) or not callable(function):
+        problem = "it is not a function"
+    elif is_async != inspect.iscoroutinefunction(function):
+        problem = "use coord.lock for `async def`, and coord.sync.lock for `def`"
+    else:
+        return
+    name = getattr(function, "__qualname__", function)
+    raise InvalidArgument(f"this lock cannot decorate {name}: {problem}")
 
 
 class _Caller(NamedTuple):
@@ -114,8 +142,10 @@ identity is not enough: a pool may enter a block for one request, and then serve
 class Lock(Generic[Event]):
     """May be entered repeatedly, and by several threads or tasks at once."""
 
-    def __init__(self, request: LockRequest) -> None:
-        self._request = request
+    def __init__(self, group: str, timeout_ms: int | None, options: LockOptions) -> None:
+        self._arguments = group, timeout_ms, options
+        """A decorated function reads the environment at each call, not when it is defined."""
+        self._request = lock_request(group, timeout_ms, options)
         self._entered: dict[LockUse, tuple[_Caller, LockGrant[Event]]] = {}
 
     def _next_request(self) -> LockRequest:

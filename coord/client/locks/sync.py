@@ -1,17 +1,23 @@
 """`coord.sync.lock`: the lock for programs without asyncio."""
 
+import inspect
 import threading
-from contextlib import AbstractContextManager
+from collections.abc import Callable
+from functools import wraps
 from types import TracebackType
-from typing import Unpack
+from typing import ParamSpec, TypeVar, Unpack
 
-from coord.client.locks.blocks import Lock, LockGrant, LockOptions, lock_request, report_loss
+from coord.client.locks.blocks import Lock, LockGrant, LockOptions, check_decorated, report_loss
 from coord.client.locks.use import LockUse
+from coord.errors import InvalidArgument
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 def lock(
     group: str, *, timeout_ms: int | None = None, **options: Unpack[LockOptions]
-) -> AbstractContextManager[LockGrant[threading.Event], None]:
+) -> "BlockingLock":
     """`coord.lock` for programs without asyncio.
 
     >>> with coord.sync.lock("payments", timeout_ms=30_000) as grant:
@@ -21,10 +27,27 @@ def lock(
     A thread cannot be cancelled, so a long block must check `grant.stop`, and end when it is set.
     Leaving the block raises LockLost if the lease was lost before.
     """
-    return _BlockingLock(lock_request(group, timeout_ms, options))
+    return BlockingLock(group, timeout_ms, options)
 
 
-class _BlockingLock(Lock[threading.Event]):
+class BlockingLock(Lock[threading.Event]):
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        check_decorated(function, is_async=False)
+
+        @wraps(function)
+        def locked(*args: P.args, **keywords: P.kwargs) -> T:
+            with BlockingLock(*self._arguments):
+                result = function(*args, **keywords)
+            if inspect.iscoroutine(result):  # Another decorator has hidden an `async def`.
+                result.close()
+                raise InvalidArgument(
+                    f"{result.__qualname__} would run outside the lock: decorate the `async def` "
+                    f"itself with coord.lock"
+                )
+            return result
+
+        return locked
+
     def __enter__(self) -> LockGrant[threading.Event]:
         stop = threading.Event()
         use = LockUse(self._next_request(), lambda _: stop.set())

@@ -7,18 +7,17 @@ the block runs, and the rules for code that does not stop apply (`callbacks/over
 import asyncio
 import contextvars
 import os
-import re
 import shlex
-import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 
-from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.callbacks.calls import current_call
 from coord.client.locks.connections import KeptConnection, Target, connections
+from coord.client.locks.holders import enclosing_holders, new_member_id
+from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
 from coord.client.runtime.loop_thread import shared_loop
@@ -26,7 +25,6 @@ from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.errors import Conflict, CoordError, LockTimeout, NotFound, Unavailable
 from coord.logqueue import sdk_logger
-from coord.system import SystemRandomSource
 
 log = sdk_logger("coord.client")
 
@@ -46,16 +44,12 @@ class LockRequest:
     timeout_ms: int | None
     open_timeout_ms: int
     end_stuck_callbacks: bool
+    create: bool
+    min_hold_ms: int
     nested: bool = False
     """The caller itself holds this lock, so it must not wait."""
     inside_holder: bool = False
     """The caller was started by a block that holds this lock, and that may be waiting for it."""
-
-
-def new_member_id() -> str:
-    """Nodes recognize this form, and keep no record of such a member."""
-    host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())
-    return f"lock-{host}-{os.getpid()}-{SystemRandomSource().token(4).hex()}"
 
 
 class LockUse:
@@ -166,11 +160,11 @@ class LockUse:
             member._callbacks = (None, self._on_demote, None)  # Saves the check of its signature.
             member._witness = ""  # It would remember every use for as long as the process lives.
             waits = request.timeout_ms != 0 and not request.nested
-            mode = member_pb2.LOCK_MODE_WAIT if waits else member_pb2.LOCK_MODE_NO_WAIT
-            member._open_request.lock = mode
+            request_lock(member, wait=waits, create=request.create, min_hold_ms=request.min_hold_ms)
             try:
                 self._grant = await self._acquire(member, connection)
                 self._session = self._tracker.session
+                note_acquired(member)
                 self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
@@ -195,11 +189,17 @@ class LockUse:
         await self._join(member)
         runner, holders = member._require_runner(), []
         runner.on_slow_close = self._release_in_background
-        until = runner.changes.until
+        check_min_hold(member)
+        until, enclosing = runner.changes.until, enclosing_holders()
 
         def granted() -> bool:
             if runner.group_is_missing:
                 raise self._missing_error()
+            outer = enclosing and [
+                o.member for o in runner.owners.values() if o.member in enclosing
+            ]
+            if outer and len(outer) == runner.listed_slots:
+                raise self._timeout_error(outer[0])
             return bool(member.terms())
 
         timeout_ms = 0 if request.nested else request.timeout_ms
@@ -259,8 +259,10 @@ class LockUse:
 
     def _missing_error(self) -> NotFound:
         group = self.request.group
+        if self.request.create:
+            return not_created(group)
         return NotFound(
-            f"there is no group '{group}' for the lock: create it once with "
+            f"there is no group '{group}' for the lock: pass create=True, or create it once with "
             f"`coordctl group create {shlex.quote(group)}`",
             group=group,
         )
@@ -270,6 +272,10 @@ class LockUse:
         text = f"the lock '{request.group}' "
         if request.nested:
             text += "is held by this thread or task itself, and cannot be taken twice"
+        elif holder in enclosing_holders():
+            text += (
+                "is held by the `coordctl lock` that runs this program, and cannot be taken twice"
+            )
         elif holder:
             text += f"is held by {holder}"
             text += f" after a wait of {request.timeout_ms} ms" if request.timeout_ms else ""

@@ -51,7 +51,7 @@ def bootstrap(txn: Transaction, command: Found) -> Outcome:
         state.seeded = (*state.seeded, group.name)
         invalid = validate_spec(group.spec, state.settings)
         if not (
-            group.name in state.groups
+            existing_group(state, group.name)
             or invalid
             or why_not_creatable(state, group.name, group.spec)
         ):
@@ -64,7 +64,7 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
     problems = validate_spec(command.spec, state.settings)
     if problems:
         return rejected("InvalidArgument", f"group '{name}': {join_problems(problems)}")
-    group = state.groups.get(name)
+    group = existing_group(state, name)
     if command.generation == 0:
         is_waiting = group and group.deleting and group.failsafe and group.failsafe.former_term
         if is_waiting and state.feature_level >= STOP_PROOF_LEVEL:
@@ -80,13 +80,19 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
                 "AlreadyExists",
                 f"group '{name}' {status}; change it with: coordctl group set {name}",
             )
-        if len(state.groups) >= GROUPS_MAX:
+        if len(state.groups) >= GROUPS_MAX and len(state.permanent_groups()) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
         if problem := why_not_creatable(state, name, command.spec):
             return rejected("Conflict", problem)
         create_group(txn, name, command.spec, GroupSpec())
         txn.audit(command.actor, "group create", name)
-        return Outcome(generation=1)
+        return Outcome(generation=state.groups[name].generation)
+    if group is None and name in state.groups:
+        return rejected(
+            "NotFound",
+            f"'{name}' is only the temporary group of a lock; to give it settings, create it "
+            f"with: coordctl group create {name}",
+        )
     if group is None or group.deleting:
         return rejected("NotFound", f"there is no group '{name}'")
     if group.generation != command.generation:
@@ -102,8 +108,16 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
     return Outcome(generation=group.generation + 1)
 
 
+def existing_group(state: State, name: GroupName) -> Group | None:
+    """The group that keeps this name from being created. A temporary one is taken over instead."""
+    group = state.groups.get(name)
+    return None if group and group.temporary and not group.deleting else group
+
+
 def why_not_creatable(state: State, name: GroupName, spec: GroupSpec) -> str:
     """Why no group of this name can have this valid spec yet. Empty if it can."""
+    if (group := state.groups.get(name)) and group.temporary:
+        return why_not_updatable(group, spec)
     if name in state.awaited and spec.slots > 1:
         remedy = f"; if it has certainly stopped: coordctl group end-wait {name}"
         return (
@@ -156,6 +170,9 @@ def _change_failsafe_limit(txn: Transaction, name: GroupName) -> None:
 
 
 def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: GroupSpec) -> None:
+    if temporary := txn.state.groups.get(name):  # Its holder and waiters stay.
+        update_group(txn, replace(temporary, temporary=False, creator=""), spec, from_file)
+        return
     awaited = txn.state.awaited.pop(name, None)
     txn.state.groups[name] = Group(
         name=name,

@@ -60,7 +60,7 @@ def _check_current(state: State, command: Configure) -> Outcome | None:
     if any(getattr(state.settings, name) != getattr(command.previous, name) for name in CHANGEABLE):
         return rejected("Conflict", f"a setting of the cluster {retry}")
     for wanted in command.groups:
-        group = state.groups.get(wanted.name)
+        group = admin.existing_group(state, wanted.name)
         if (group.generation if group else 0) != wanted.generation or (group and group.deleting):
             return rejected("Conflict", f"group '{wanted.name}' {retry}")
     return None
@@ -70,7 +70,7 @@ def _check_valid(state: State, command: Configure, new: Settings) -> Outcome | N
     specs = {group.name: group.spec for group in command.groups}
     if len(specs) < len(command.groups):
         return rejected("InvalidArgument", "a group is named twice")
-    if len(state.groups.keys() | specs.keys()) > admin.GROUPS_MAX:
+    if len(state.permanent_groups().keys() | specs.keys()) > admin.GROUPS_MAX:
         return rejected("TooMuch", f"a cluster holds at most {admin.GROUPS_MAX} groups")
     if new != state.settings:
         specs = {name: g.spec for name, g in state.groups.items() if not g.deleting} | specs

@@ -11,18 +11,31 @@ from collections import Counter
 from collections.abc import Container
 
 from coord.core import locks
-from coord.core.commands import Open
+from coord.core.commands import EndMinHold, Open
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.fsm.transfers import must_hold, open_session, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, SlotIndex, Term
 from coord.core.records import replace
 from coord.core.state import FailoverMode, Group, LockMode, Opening, Outcome, Session, Slot
 
+TEMPORARY_MAX = 5_000
+"""Temporary groups at a time. They do not count towards the limit of the other groups."""
+TEMPORARY_PER_IDENTITY = 1_000
+
 
 def open_any_session(txn: Transaction, command: Open) -> Outcome:
     """Handles `Open`, for a lock or for a member of a service."""
     opening = locks.normalize(txn.state, command.opening)
+    is_missing = opening.group not in txn.state.groups
+    if opening.create and is_missing and (rejection := _create_temporary(txn, opening)):
+        return rejection
     group = txn.state.groups.get(opening.group)
+    if group and group.temporary and not opening.lock:
+        return rejected(
+            "NotFound",
+            f"'{group.name}' is only the temporary group of a lock; for a service, create it "
+            f"with: coordctl group create {group.name}",
+        )
     may_be_refused = opening.lock == LockMode.NO_WAIT and group and not group.deleting
     if may_be_refused and (reason := _why_not_free(txn, opening, command.holds_ended)):
         return rejected("Conflict", f"the lock '{opening.group}' is not free: {reason}")
@@ -30,6 +43,45 @@ def open_any_session(txn: Transaction, command: Open) -> Outcome:
     if opening.lock and not outcome.error:
         _grant_free_slots(txn, opening.group, command.holds_ended)
     return outcome
+
+
+def _create_temporary(txn: Transaction, opening: Opening) -> Outcome | None:
+    """Returns a rejection, or None. If no session opens, the same entry removes the group."""
+    state, name = txn.state, opening.group
+    if len(state.groups) >= TEMPORARY_PER_IDENTITY:
+        creators = [group.creator for group in state.groups.values() if group.temporary]
+        limit = ""
+        if opening.identity and creators.count(opening.identity) >= TEMPORARY_PER_IDENTITY:
+            limit = f"'{opening.identity}' has {TEMPORARY_PER_IDENTITY}"
+        elif len(creators) >= TEMPORARY_MAX:
+            limit = f"the cluster has {TEMPORARY_MAX}"
+        if limit:
+            return rejected(
+                "TooMuch",
+                f"the lock '{name}' cannot be created, because {limit} temporary groups, its "
+                f"limit; hold fewer locks at a time, or shorten their minimum hold",
+            )
+    if name in state.awaited:
+        return rejected(
+            "Conflict",
+            f"a primary of group '{name}' from before the restore may still be running in failsafe "
+            f"mode; if it has certainly stopped: coordctl group end-wait {name}",
+        )
+    state.groups[name] = Group(
+        name=name, created_at_ms=txn.at_ms, lock=True, temporary=True, creator=opening.identity
+    )
+    state.members[name] = {}
+    txn.group_changed(name)
+    return None
+
+
+def end_min_hold(txn: Transaction, command: EndMinHold) -> Outcome:
+    group, terms = txn.state.groups.get(command.group), set(command.terms)
+    for index, slot in enumerate(group.slots if group else ()):
+        if slot.min_hold_ms and slot.term in terms:
+            txn.put_slot(command.group, SlotIndex(index), replace(slot, min_hold_ms=0))
+            txn.group_changed(command.group)
+    return Outcome()
 
 
 def grant_to_waiters(txn: Transaction) -> None:
@@ -93,6 +145,8 @@ def _why_closed(txn: Transaction, group: Group) -> str:
 
 def _why_reserved(group: Group, slot: Slot, holds_ended: Container[Term]) -> str:
     """Why this vacant slot is not free. Empty if it is."""
+    if slot.min_hold_ms:
+        return locks.describe_min_hold(slot)
     is_manual = group.spec.failover == FailoverMode.MANUAL and slot.term
     if locks.awaits_operator(group, slot.vacant_cause) or (is_manual and not group.lock):
         return f"the group is in manual mode; see: coordctl explain {group.name}"

@@ -32,6 +32,7 @@ from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
     EndFailsafeWait,
+    EndMinHold,
     EndPreparation,
     EndQuiet,
     EndRouterWait,
@@ -190,6 +191,7 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
 _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     Found: admin.bootstrap,
     Open: locks.open_any_session,
+    EndMinHold: locks.end_min_hold,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,
     SetHeirs: transfers.set_heirs,

@@ -119,6 +119,7 @@ class Transaction:
                 starting=LogIndex(0),
                 not_serving=False,
                 loss_report="",
+                min_hold_ms=old.min_hold_ms if locks.keeps_min_hold(old, cause) else 0,
             ),
         )
         if record := self.state.groups[group].failsafe:
@@ -142,6 +143,7 @@ class Transaction:
                 forced=forced and state.feature_level >= LINEAGE_LEVEL,
                 starting=self.index if session.reports_serving else LogIndex(0),
                 not_serving=bool(session.not_serving),
+                min_hold_ms=session.min_hold_ms,
             ),
         )
         if (record := state.groups[group].failsafe) and not session.lock:
@@ -184,6 +186,7 @@ class Transaction:
             host_clock=opening.host_clock,
             reports_serving=opening.reports_serving,
             lock=bool(opening.lock),
+            min_hold_ms=opening.min_hold_ms,
             ttl_ms=min(lease_ms, state.settings.lease_max_ms),
             drift_ppm=state.settings.drift_ppm,
             opened_index=self.index,
@@ -325,7 +328,7 @@ class Transaction:
             self._record_transition(group, before, slots)
         for group in self._changed_groups:
             changed = self.state.groups.get(group)
-            if changed is not None and changed.deleting and not self._is_in_use(group):
+            if changed is not None and locks.is_disposable(changed) and not self._is_in_use(group):
                 self.forget_group(group)
             self.events.append(GroupChanged(group))
         return self.events

@@ -155,7 +155,7 @@ def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle
         return None
     if to.group != grant.group or to.refused:
         return None
-    if not grant.forced and not is_eligible(txn.state, to):
+    if not grant.forced and (slot.min_hold_ms or not is_eligible(txn.state, to)):
         return None
     if failsafe.why_ineligible(txn.state, to, asserted=grant.former_stopped):
         return None

@@ -143,7 +143,7 @@ class _Assignment:
         blocked: dict[object, str] = {}  # Thousands of slots share a few answers.
         for index, cause in free.items():
             slot = self._group.slots[index]
-            key = (cause, slot.term == 0, slot.vacant_since_ms, slot.request)
+            key = (cause, slot.term == 0, slot.vacant_since_ms, slot.request, slot.min_hold_ms)
             if key not in blocked:
                 blocked[key] = why_blocked(self._view, self._group, slot, cause)
             if self._grant_to_target(index, slot, blocked[key]) or self._resume(index, slot):
@@ -338,6 +338,8 @@ def ended_holds(view: View, group: Group) -> tuple[Term, ...]:
 
 def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
     """Why coord must not choose another member for this slot now. Empty if it may."""
+    if locks.keeps_min_hold(slot, cause):
+        return locks.describe_min_hold(slot)
     request = slot.request
     # An operator's request that names a member does not authorize any other member. In a drain, it
     # is coord that names one.

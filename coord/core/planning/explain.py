@@ -375,6 +375,8 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
         role = "holds the lock" if owner.lock else "is primary"
         line = f"{label}: {owner.member} {role} under term {slot.term}{why}{moving}."
         return line if owner_serves(slot) else f"{line} {_describe_not_serving(slot, owner)}"
+    if slot.min_hold_ms:
+        return f"{label}: {locks.describe_min_hold(slot)}."
     if group.lock and not locks.awaits_operator(group, slot.vacant_cause):
         return f"{label}: nobody holds the lock."
     if slot.term == 0:

@@ -48,6 +48,7 @@ from coord.core.planning.assignment import (
     choose,
 )
 from coord.core.planning.drain_order import DrainQueue
+from coord.core.planning.min_holds import MinHoldTimers
 from coord.core.planning.router_reports import REPETITION_MS, RouterReports
 from coord.core.planning.view import View
 from coord.core.records import replace
@@ -160,6 +161,7 @@ class Planner:
         """Groups with a decision that has not been applied yet."""
         self._releases = _ReleaseTimers()
         self._drain_queue = DrainQueue()
+        self._min_holds = MinHoldTimers()
         self.router_reports = RouterReports()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._postponed: set[Handle] = set()
@@ -181,6 +183,7 @@ class Planner:
         former_since_ms = self.former_since_ms
         self.__init__()  # type: ignore[misc]
         self.former_since_ms = former_since_ms
+        self._min_holds = MinHoldTimers(view.state.last_term)
         for name in list(former_since_ms):
             self.follow_wait(view.state, name, view.leases.now_ms)
         self.router_reports.complete_at_ms = MonoMs(view.leases.now_ms + REPETITION_MS)
@@ -279,6 +282,8 @@ class Planner:
             if group is None:
                 self._decided_ms.pop(name, None)
                 self._timers.pop(name, None)
+                self._min_holds.forget(name)
+                self.vacant_ms.pop((name, SlotIndex(0)), None)
                 self.router_reports.forget_group(name)
                 self.former_since_ms.pop(name, None)
                 continue
@@ -463,6 +468,11 @@ class Planner:
             return ended
         if ended := self._plan_end_pause(view, group):
             return ended
+        passed, due_ms = self._min_holds.plan(view, group)
+        if passed:
+            return [Decision(passed, f"{group.name}: the minimum hold is over")]
+        if due_ms is not None:
+            self._wake_at(due_ms, group.name)
         overdue, deadline_ms = self._releases.overdue(view, group, self.router_reports)
         if overdue:
             return [Decision(*refusal) for refusal in overdue]
@@ -548,6 +558,8 @@ class Planner:
                 continue  # The hold starts when the former primary has stopped.
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
                 self._wake_at(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
+                continue
+            if slot.min_hold_ms:
                 continue
             free[SlotIndex(index)] = slot.vacant_cause or Cause.VACANT
             since_ms = min(since_ms, vacant_ms)

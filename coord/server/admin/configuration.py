@@ -151,7 +151,7 @@ def cluster_config(coordinator: Coordinator, *, with_leases: bool) -> ClusterCon
                 from_file=spec_from_file(group, seeded),
                 generation=group.generation,
             )
-            for name, group in state.groups.items()
+            for name, group in state.permanent_groups().items()
         },
         deleting=[name for name, group in state.groups.items() if group.deleting],
         nodes=[node.name for node in coordinator.roster.nodes],

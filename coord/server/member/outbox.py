@@ -307,6 +307,7 @@ def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
         max_clock_drift_ppm=session.drift_ppm,
         reports_serving=session.reports_serving,
         lock=session.lock,
+        has_min_hold=bool(session.min_hold_ms),
     )
 
 

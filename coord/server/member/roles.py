@@ -89,6 +89,8 @@ class RoleEncoder:
             return None
         cached = self._indexes.get(name)
         if cached is None or cached.group is not group:
+            if len(self._indexes) > 2 * len(state.groups):  # Most are of removed groups.
+                self._indexes = {n: one for n, one in self._indexes.items() if n in state.groups}
             cached = self._indexes[name] = _OwnerIndex(state, group)
         return cached
 

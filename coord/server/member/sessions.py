@@ -52,6 +52,7 @@ from coord.errors import (
     TooMuch,
     Unavailable,
     rejected_at,
+    settles_request,
 )
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
@@ -143,6 +144,10 @@ class SessionCommands:
             outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         except AlreadyExists as refusal:
             raise with_lease(refusal, self._coordinator.state, opening) from None
+        except TooMuch as refusal:
+            if opening.create and settles_request(refusal):
+                refusal.facts["group"] = opening.group
+            raise
         except Conflict as refusal:
             raise with_holder(refusal, self._coordinator.state, opening) from None
         state = self._coordinator.state

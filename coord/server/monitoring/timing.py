@@ -160,7 +160,7 @@ def find_violations(config: Config, coordinator: Coordinator, measured: Measurem
         fsync_ms=max(1, ceil(measured.sync_ms)),
         busy_ms=max(timing.assumed.busy_ms, measured.stall_ms),
     )
-    groups = [(group.name, group.spec) for group in coordinator.state.groups.values()]
+    groups = [(group.name, group.spec) for group in coordinator.state.permanent_groups().values()]
     delay_ms = max((primary.delay_ms for primary in measured.late), default=0)
     of_majority = replace(latencies, fsync_ms=max(1, ceil(measured.majority_sync_ms)))
     as_measured = replace(config, timing=replace(timing, assumed=of_majority))

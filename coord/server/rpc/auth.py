@@ -12,7 +12,15 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final
 
-from coord.config.access import CLIENT_URI, GROUP_ROLES, WILDCARD, Access, Role, token_digest
+from coord.config.access import (
+    CLIENT_URI,
+    GROUP_ROLES,
+    WILDCARD,
+    Access,
+    Role,
+    covers,
+    token_digest,
+)
 from coord.errors import PermissionDenied, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock
 from coord.server.rpc.client_certificates import ClientCertificates
@@ -109,7 +117,7 @@ class Caller:
 
     def check_group(self, group: str) -> None:
         """Raises PermissionDenied unless the caller may act in `group`."""
-        if self.role in GROUP_ROLES and self.groups and group not in self.groups:
+        if self.role in GROUP_ROLES and not covers(self.groups, group):
             raise PermissionDenied(
                 f"'{self.identity}' may be a {self.role.name.lower()} of "
                 f"{', '.join(sorted(self.groups))}, not of '{group[:100]}': add the group to its "

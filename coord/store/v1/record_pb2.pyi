@@ -92,7 +92,7 @@ class ReleaseRequest(_message.Message):
     def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ..., preparing: bool = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving", "loss_report")
+    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving", "loss_report", "min_hold_ms")
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     LAST_MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +106,7 @@ class Slot(_message.Message):
     STARTING_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     LOSS_REPORT_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_MS_FIELD_NUMBER: _ClassVar[int]
     term: int
     owner: int
     last_member: str
@@ -119,7 +120,8 @@ class Slot(_message.Message):
     starting: int
     not_serving: bool
     loss_report: str
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ..., loss_report: _Optional[str] = ...) -> None: ...
+    min_hold_ms: int
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ..., loss_report: _Optional[str] = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -130,7 +132,7 @@ class Label(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
 
 class Session(_message.Message):
-    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock", "reports_serving", "not_serving", "not_serving_since_ms", "lock")
+    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock", "reports_serving", "not_serving", "not_serving_since_ms", "lock", "min_hold_ms")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -157,6 +159,7 @@ class Session(_message.Message):
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     NOT_SERVING_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_MS_FIELD_NUMBER: _ClassVar[int]
     handle: int
     id: bytes
     group: str
@@ -183,10 +186,11 @@ class Session(_message.Message):
     not_serving: str
     not_serving_since_ms: int
     lock: bool
-    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ..., lock: bool = ...) -> None: ...
+    min_hold_ms: int
+    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ..., lock: bool = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
 
 class Opening(_message.Message):
-    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving", "lock")
+    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving", "lock", "create", "min_hold_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -206,6 +210,8 @@ class Opening(_message.Message):
     HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     REPORTS_SERVING_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    CREATE_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_MS_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     group: str
     member: str
@@ -225,7 +231,9 @@ class Opening(_message.Message):
     host_clock: str
     reports_serving: bool
     lock: int
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., lock: _Optional[int] = ...) -> None: ...
+    create: bool
+    min_hold_ms: int
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., lock: _Optional[int] = ..., create: bool = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing", "passed_over_at_ms", "passed_over_ms")
@@ -326,7 +334,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., starting: _Optional[int] = ..., unserved_ms: _Optional[int] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms", "lock", "restarts")
+    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms", "lock", "temporary", "creator", "restarts")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -343,6 +351,8 @@ class Group(_message.Message):
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
     SLOWEST_START_MS_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+    CREATOR_FIELD_NUMBER: _ClassVar[int]
     RESTARTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
@@ -360,8 +370,10 @@ class Group(_message.Message):
     routers: _containers.RepeatedCompositeFieldContainer[Router]
     slowest_start_ms: int
     lock: bool
+    temporary: bool
+    creator: str
     restarts: _containers.RepeatedCompositeFieldContainer[Restart]
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., slowest_start_ms: _Optional[int] = ..., lock: bool = ..., restarts: _Optional[_Iterable[_Union[Restart, _Mapping]]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., slowest_start_ms: _Optional[int] = ..., lock: bool = ..., temporary: bool = ..., creator: _Optional[str] = ..., restarts: _Optional[_Iterable[_Union[Restart, _Mapping]]] = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol")

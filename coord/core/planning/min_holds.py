@@ -1,0 +1,41 @@
+"""Decides when the minimum hold of a lock has passed (see `coord.core.locks`)."""
+
+from coord.core.commands import EndMinHold
+from coord.core.ids import GroupName, MonoMs, Term
+from coord.core.planning.view import View
+from coord.core.state import Group
+
+RECHECK_MS = 1000
+"""How often an earlier leader's grant is compared with the cluster's time, which may be unknown at
+first."""
+
+
+class MinHoldTimers:
+    """A leader measures its own grants on its monotonic clock. For earlier ones it also uses the
+    cluster's time, so that an election does not start a long hold again."""
+
+    def __init__(self, last_inherited: Term = Term(0)) -> None:
+        self._last_inherited = last_inherited
+        self._seen_ms: dict[GroupName, dict[Term, MonoMs]] = {}
+
+    def forget(self, name: GroupName) -> None:
+        self._seen_ms.pop(name, None)
+
+    def plan(self, view: View, group: Group) -> tuple[EndMinHold | None, MonoMs | None]:
+        """Returns the command for the holds that have passed, and when to check the others."""
+        now_ms, seen_ms = view.leases.now_ms, self._seen_ms.pop(group.name, {})
+        passed, waits = [], []
+        for slot in [one for one in group.slots if one.min_hold_ms]:
+            since_ms = seen_ms.get(slot.term, now_ms)
+            self._seen_ms.setdefault(group.name, {})[slot.term] = since_ms
+            left_ms = slot.min_hold_ms - (now_ms - since_ms)
+            if slot.term <= self._last_inherited and slot.granted_at_ms:
+                age_ms = view.age_ms(slot.granted_at_ms)
+                left_ms = min(left_ms, slot.min_hold_ms - age_ms, RECHECK_MS)
+            if left_ms > 0:
+                waits.append(MonoMs(now_ms + left_ms))
+            else:
+                passed.append(slot.term)
+        if not passed:
+            return None, min(waits, default=None)
+        return EndMinHold(group=group.name, terms=tuple(passed), at_ms=view.wall_ms), None

@@ -1,0 +1,185 @@
+"""Temporary groups and minimum holds."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.core import commands as c
+from coord.core import receipts
+from coord.core.fsm import admin, locks
+from coord.core.fsm.restore import restore_state
+from coord.core.planning.explain import explain
+from coord.core.planning.requests import failover
+from coord.core.state import LOCK_OPTIONS_LEVEL, Cause, Group, GroupSpec, LockMode
+from coord.wire.states import decode_state, encode_state
+from tests.support.core.harness import Harness
+
+
+class Locks(Harness):
+    def __init__(self, level=LOCK_OPTIONS_LEVEL):
+        super().__init__()
+        self.apply(c.RaiseLevel(level=level, receipt_key=b"k" * 16))
+
+    def take(self, member, lock=LockMode.NO_WAIT, **fields):
+        command = self.opening(member, lock=lock, create=True, **fields)
+        return self.request(replace(command, at_ms=self.view.wall_ms))
+
+    def close(self, member):
+        ending = c.Ending(handle=self.session(member).handle, cause=Cause.CLOSED)
+        self.apply(self.planner.complete(self.view, c.Transfer(endings=(ending,))))
+        self.run_planner()
+
+    def use(self, **fields):
+        assert not self.take("once", **fields).error
+        term = self.term()
+        self.close("once")
+        return term
+
+    def is_empty(self):
+        state = self.state
+        return not (state.groups or state.members or state.history or self.planner.vacant_ms)
+
+
+def test_a_temporary_group_lasts_until_its_last_use_has_closed_or_expired():
+    cluster = Locks()
+    cluster.take("a")
+    assert "held by a" in cluster.take("b").message
+    cluster.take("b", LockMode.WAIT)
+    cluster.close("a")
+    assert cluster.primary() == "b"
+    cluster.advance_ms(1200)
+    assert cluster.is_empty()
+
+
+def test_terms_rise_across_removal_snapshot_rollback_restore_and_creation():
+    cluster = Locks()
+    terms = [cluster.use(), cluster.use()]
+    cluster.state = decode_state(encode_state(cluster.state))
+    cluster.take("held")
+    copy = encode_state(cluster.state)
+    cluster.close("held")
+    terms.append(cluster.use())
+
+    def use_after_the_quiet_period():
+        assert "must expire first" in cluster.take("early").message
+        assert cluster.is_empty()
+        cluster.apply(c.EndQuiet())
+        terms.append(cluster.use())
+
+    receipt, cluster.state = receipts.issue(cluster.state), decode_state(copy)
+    cluster.apply(c.CheckReceipt(receipt=receipt))
+    use_after_the_quiet_period()
+    cluster.state = restore_state(decode_state(copy), "new", cluster.state.settings.epoch + 1)
+    use_after_the_quiet_period()
+    cluster.create()
+    terms.append(cluster.use())
+    assert terms == sorted(set(terms))
+
+
+def test_a_lock_cannot_take_the_name_of_a_primary_that_may_be_in_failsafe_mode():
+    cluster = Locks()
+    lost = [(cluster.group, GroupSpec(failsafe_ms=600_000))]
+    cluster.state = restore_state(cluster.state, "new", 1, groups=lost)
+    cluster.apply(c.EndQuiet())
+    assert "failsafe" in cluster.take("a").message
+    assert cluster.is_empty()
+
+
+@pytest.mark.parametrize("way", ["command", "start", "apply"])
+@pytest.mark.parametrize("spec", [GroupSpec(slots=2), GroupSpec(failsafe_ms=60_000)])
+def test_creating_the_group_keeps_its_holder_and_makes_it_permanent(way, spec):
+    cluster = Locks()
+    cluster.take("a")
+    name, term, settings = cluster.group, cluster.term(), cluster.state.settings
+    assert cluster.request(cluster.opening("service")).error == "NotFound"
+    put = c.PutGroup(request_id="put", name=name, spec=spec)
+    assert "temporary" in cluster.request(replace(put, request_id="set", generation=1)).message
+    wanted = (c.ConfiguredGroup(name=name, spec=spec, from_file=spec),)
+    commands = {
+        "command": put,
+        "start": c.Found(settings=settings, groups=(Group(name=name, spec=spec),)),
+        "apply": c.Configure(request_id="c", settings=settings, previous=settings, groups=wanted),
+    }
+    cluster.apply(commands[way])
+    assert (cluster.primary(), cluster.term()) == ("a", term)
+    cluster.close("a")
+    assert cluster.state.groups[name].spec == spec
+
+
+def test_a_pause_keeps_a_temporary_group():
+    cluster = Locks()
+    cluster.take("a")
+    cluster.apply(c.SetPause(request_id="pause", group=cluster.group, paused=True))
+    cluster.close("a")
+    assert "paused" in cluster.take("b").message
+    cluster.apply(c.SetPause(request_id="resume", group=cluster.group, paused=False))
+    cluster.run_planner()
+    assert cluster.is_empty()
+
+
+def test_one_identity_cannot_use_up_the_room_of_others_or_of_operators(monkeypatch):
+    monkeypatch.setattr(locks, "TEMPORARY_PER_IDENTITY", 2)
+    monkeypatch.setattr(locks, "TEMPORARY_MAX", 3)
+    monkeypatch.setattr(admin, "GROUPS_MAX", 1)
+    cluster = Locks()
+    cluster.use(identity="ann", min_hold_ms=100)
+    assert not cluster.take("a", group="two", identity="ann").error
+    assert "'ann' has 2" in cluster.take("a", group="three", identity="ann").message
+    assert not cluster.take("b", group="three", identity="bob").error
+    assert "the cluster has 3" in cluster.take("b", group="four", identity="bob").message
+    assert not cluster.create("service").error
+    cluster.advance_ms(100)
+    assert not cluster.take("a", group="four", identity="ann").error
+
+
+def test_below_the_feature_level_the_options_change_nothing():
+    cluster = Locks(LOCK_OPTIONS_LEVEL - 1)
+    assert cluster.take("a").error == "NotFound"
+    cluster.create()
+    assert cluster.use(min_hold_ms=5000) < cluster.use()
+
+
+@pytest.mark.parametrize("end", ["close", "crash", "election"])
+@pytest.mark.parametrize("waiter", ["lock", "service"])
+def test_a_minimum_hold_counts_from_the_grant_and_outlasts_its_holder(end, waiter):
+    cluster = Locks()
+    cluster.take("a", min_hold_ms=3000)
+    if waiter == "service":
+        cluster.create()
+    cluster.join("b", lock=LockMode.WAIT if waiter == "lock" else LockMode.NONE)
+    cluster.advance_ms(500, alive="b")
+    if end != "crash":
+        cluster.close("a")
+    cluster.advance_ms(1500, alive="b")
+    if end == "election":
+        cluster.state = decode_state(encode_state(cluster.state))
+        cluster.planner.start(cluster.view)
+    cluster.advance_ms(950, alive="b")
+    assert "minimum hold of 3000 ms" in cluster.take("c").message
+    assert "minimum hold" in str(explain(cluster.view, cluster.group))
+    cluster.advance_ms(100, alive="b")
+    assert cluster.primary() == "b"
+
+
+def test_a_minimum_hold_that_has_passed_leaves_nothing():
+    cluster = Locks()
+    first = cluster.use(min_hold_ms=200)
+    cluster.advance_ms(200)
+    assert cluster.is_empty()
+    cluster.take("long", min_hold_ms=200)
+    cluster.apply(c.EndMinHold(group=cluster.group, terms=(first,)))
+    assert cluster.state.groups[cluster.group].slots[0].min_hold_ms
+    cluster.advance_ms(300)
+    cluster.close("long")
+    assert cluster.is_empty()
+
+
+def test_an_operator_overrides_a_minimum_hold():
+    cluster = Locks()
+    cluster.use(min_hold_ms=60_000)
+    cluster.take("b", LockMode.WAIT, min_hold_ms=60_000)
+    cluster.apply(failover(cluster.view, cluster.group, 0, "b", now=False, request_id="f")[0])
+    assert cluster.primary() == "b"
+    cluster.close("b")
+    cluster.apply(c.DeleteGroup(request_id="delete", name=cluster.group))
+    assert cluster.use()
