@@ -55,6 +55,10 @@ class GroupOptions:
     """With a workload, its primary names the standbys that may be promoted."""
     locks: int = 0
     """How many of the members take a lock again and again, instead of being a service."""
+    min_hold_ms: int = 0
+    """Some of their uses ask for this minimum hold."""
+    temporary: bool = False
+    """The group is not in the configuration, so those uses create it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -227,10 +231,20 @@ def use_locks(options: Options, rng: SimRandomSource) -> Options:
         )
         for plan in options.groups
     )
+    if not options.brief_outages:
+        groups = tuple(_with_lock_options(plan, options, rng) for plan in groups)
     duration_s = min(options.duration_s, 60 * options.time_scale)
     return replace(
         options, groups=groups, duration_s=duration_s, workload=False, agents=0, minority_leases=0
     )
+
+
+def _with_lock_options(plan: GroupOptions, options: Options, rng: SimRandomSource) -> GroupOptions:
+    plan = replace(plan, min_hold_ms=int(rng.one_of([0, 700]) * options.time_scale))
+    if rng.happens(0.6):
+        return plan
+    spec = GroupSpec(lease_ms=options.settings.lease_default_ms)
+    return replace(plan, spec=spec, members=2, locks=2, temporary=True)
 
 
 def draw_limit_ms(lease_ms: int, rng: SimRandomSource) -> int:

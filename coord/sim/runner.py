@@ -189,6 +189,7 @@ class Simulation:
             for number in range(plan.members):
                 member = self.add_member(f"{plan.name}{number + 1}", plan.name)
                 member.takes_locks = number >= plan.members - plan.locks
+                member.creates_lock, member.min_hold_ms = plan.temporary, plan.min_hold_ms
         self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:

@@ -22,6 +22,16 @@ def test_locks_change_hands_under_faults():
     assert simulation.checker.grants.grants["a"] > 3
 
 
+@pytest.mark.parametrize("broken", [False, True])
+def test_a_temporary_group_keeps_its_minimum_hold(monkeypatch, broken):
+    if broken:
+        monkeypatch.setattr("coord.core.locks.keeps_min_hold", lambda *_: False)
+    options = Options(duration_s=10, faults=("kill_member", "kill_leader"))
+    plan = replace(options.groups[0], members=2, locks=2, temporary=True, min_hold_ms=900)
+    result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
+    assert (result.failed, "minimum hold" in str(result.violations)) == (broken, broken)
+
+
 def test_a_drawn_run_with_locks_passes():
     options = lock_options("1")
     assert not Simulation("1", replace(options, duration_s=15 * options.time_scale)).run().failed

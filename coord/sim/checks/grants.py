@@ -7,7 +7,7 @@ cluster might forget: when an owner expired, how far it had written, and which s
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from coord.core.commands import Open, SetHeirs, Transfer
+from coord.core.commands import DeleteGroup, Open, SetHeirs, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.ids import NO_SESSION
 from coord.core.state import (
@@ -35,18 +35,24 @@ class GrantChecker:
         self.regrants: Counter[str] = Counter()
         """By group: grants to the session that had just been asked to release the slot."""
         self.feature_level = 0
+        self._raft_term = 0
         self._world, self._fail, self._excess_drift = world, fail, excess_drift
         self._slots: dict[str, Sequence[Slot]] = {}
         self._promotable: dict[str, Sequence[str]] = {}
         self._expired_us: dict[tuple[str, int, int], int] = {}
+        self._reserved_us: dict[tuple[str, int], float] = {}
+        """By group and slot: the earliest end of the last minimum hold."""
 
     def restored(self) -> None:
         """The promotable standbys stay: a restore does not change who has the data."""
         self._slots, self.acknowledged, self.feature_level = {}, {}, 0
+        self._reserved_us = {}
 
     def applied(self, entry: Entry, events: Sequence[Event], state: State) -> None:
         """Called once for each committed entry, with the state after it."""
         self.feature_level = state.feature_level
+        if entry.raft_term != self._raft_term:  # A new leader relies on wall clocks for these.
+            self._raft_term, self._reserved_us = entry.raft_term, {}
         changed = {}
         for event in events:
             match event:
@@ -54,14 +60,22 @@ class GrantChecker:
                     for index, slot in enumerate(self._slots.get(session.group, ())):
                         if slot.owner == session.handle:
                             self._expired_us[session.group, index, slot.term] = self._world.now_us
+                case Ended(session, Cause.ASSERTED, _):
+                    self._forget_min_holds(session.group)
                 case SlotsChanged(name, _) | GroupChanged(name):
                     changed[name] = state.groups.get(name)
                 case _:
                     pass
         for name, group in changed.items():
+            if group is None and isinstance(decode_command(entry.command), DeleteGroup):
+                self._forget_min_holds(name)
             if group is not None:
                 self._check_group(entry, state, group)
             self._slots[name] = group.slots if group else ()
+
+    def _forget_min_holds(self, name: str) -> None:
+        """An operator has overridden them."""
+        self._reserved_us = {key: us for key, us in self._reserved_us.items() if key[0] != name}
 
     def _check_group(self, entry: Entry, state: State, group: Group) -> None:
         command = decode_command(entry.command)
@@ -76,6 +90,9 @@ class GrantChecker:
         grants = command.grants if isinstance(command, Transfer) else ()
         forced = {grant.slot for grant in grants if grant.forced and grant.group == group.name}
         previous = self._slots.get(group.name, ())
+        resized = 0 < len(previous) != len(group.slots)
+        if group.deleting or resized or any(slot.release for slot in group.slots):
+            self._forget_min_holds(group.name)
         for index, slot in enumerate(group.slots):
             before = previous[index] if index < len(previous) else Slot()
             if not slot.owner or slot.term == before.term:
@@ -84,7 +101,12 @@ class GrantChecker:
             self.regrants[group.name] += bool(before.release and before.owner == slot.owner)
             to = state.sessions[slot.owner]
             problems = list(_hard_limits(state, group, to))
+            reserved_us = self._reserved_us.get((group.name, index), 0)
+            hold_ms = to.min_hold_ms * (1 - state.settings.drift_ppm / 1e6) - 2
+            self._reserved_us[group.name, index] = self._world.now_us + hold_ms * MS
             if index not in forced:
+                if self._world.now_us < reserved_us and not self._excess_drift:
+                    problems.append("the minimum hold of the last holder")
                 problems += _exclusions(state, to)
                 problems += self._check_successor(
                     state, group, to, (group.name, index, before.term)
@@ -127,7 +149,7 @@ def _unused_lock(state: State, group: Group) -> Iterator[str]:
     delayed = spec.hold_ms or spec.failover == FailoverMode.MANUAL or group.failsafe
     if not group.lock or delayed or group.pause or group.deleting or state.quiet_ms:
         return
-    if not all(slot.owner for slot in group.slots[: spec.slots]):
+    if not all(slot.owner or slot.min_hold_ms for slot in group.slots[: spec.slots]):
         for session in _waiters(state, group):
             yield f"{group.name} is free, although {session.member} is waiting"
 

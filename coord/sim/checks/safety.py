@@ -267,7 +267,7 @@ class SafetyChecker:
 
     def _granted(self, state: State, group: GroupName, index: SlotIndex) -> None:
         """A term has one owner forever (I1, I9), and the previous owner has stopped (I3)."""
-        slots = state.groups[group].slots
+        slots = state.groups[group].slots if group in state.groups else ()
         if index >= len(slots) or not slots[index].owner:
             return
         slot = slots[index]

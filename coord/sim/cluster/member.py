@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
-from coord.api.v1 import member_pb2
 from coord.client.aio import Member
+from coord.client.locks.opening import request_lock
 from coord.client.records import Grant, Health
 from coord.client.runtime.timers import POLL_MS
 from coord.client.session import Authority, LeaseTracker
@@ -97,6 +97,7 @@ class SimMember:
         self.nofailover = False
         self.takes_locks = False
         """Each of its sessions is one use of a lock."""
+        self.creates_lock, self.min_hold_ms = False, 0
         self.keeps_lock = False
         """Its next use waits, and does not end."""
         self.knows_failsafe = True
@@ -336,8 +337,8 @@ class SimMember:
         """Leaves after a random time, whether it holds the lock by then or still waits."""
         final = self.keeps_lock
         waits = final or self.rng.happens(0.6)
-        mode = member_pb2.LOCK_MODE_WAIT if waits else member_pb2.LOCK_MODE_NO_WAIT
-        member._open_request.lock = mode
+        min_hold_ms = self.min_hold_ms and self.rng.one_of([0, self.min_hold_ms])
+        request_lock(member, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms)
         async with member:
             member._require_runner().on_slow_close = lambda: None
             with suppress(TimeoutError):

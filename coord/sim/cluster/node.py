@@ -205,6 +205,7 @@ class SimNode:
             groups=[
                 Group(name=plan.name, spec=plan.spec, slots=(Slot(),) * plan.spec.slots)
                 for plan in options.groups
+                if not plan.temporary
             ],
             snapshot_every=options.snapshot_every,
             cluster_uid=rng.child(f"uid {self.starts}").token(8).hex(),
