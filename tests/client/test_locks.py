@@ -1,6 +1,7 @@
 """coord.lock and coord.sync.lock, with a real node."""
 
 import asyncio
+import contextvars
 import gc
 import os
 import pickle
@@ -43,6 +44,10 @@ slots = 2
 name = "short"
 lease = "2s"
 slots = 3
+
+[[group]]
+name = "hasty"
+release_timeout = "100ms"
 
 [[group]]
 name = "impatient"
@@ -489,7 +494,61 @@ def test_a_nested_command_says_so(programs):
     assert (nested.returncode, "nested" in nested.stderr) == (75, True)
     source = "import coord.sync\nwith coord.sync.lock('jobs'): pass"
     assert "taken twice" in coordctl("lock", "jobs", "--", sys.executable, "-c", source).stderr
-    with coord.sync.lock("jobs"):
+    with coord.sync.lock("jobs", track_work=False):
         child = programs.start(*inner)
         child.expect("deadlock")
     child.finish()
+
+
+async def test_a_cancelled_block_keeps_the_lock_until_its_job_has_ended(caplog):
+    began, finish = threading.Event(), threading.Event()
+
+    @coord.lock("hasty")
+    async def export():
+        await asyncio.to_thread(lambda: began.set() or finish.wait(60))
+
+    task = asyncio.create_task(export())
+    await eventually(began.is_set)
+    task.cancel()
+    await asyncio.wait({task})
+    held = sessions("hasty")
+    finish.set()
+    assert held
+    assert re.search(r"waits for the job .*test_locks.py:\d+.*track_work=False", caplog.text)
+    assert use("hasty", timeout_ms=30_000)
+
+
+@pytest.mark.parametrize("track_work", [True, False])
+def test_the_release_waits_for_a_thread_that_a_job_of_the_block_started(track_work):
+    finish = threading.Event()
+    with coord.sync.lock("jobs", track_work=track_work):
+        elsewhere(lambda: threading.Thread(target=finish.wait, args=[60], daemon=False).start())
+    held = bool(sessions())
+    finish.set()
+    assert held == track_work
+    assert use(timeout_ms=30_000)
+
+
+async def test_a_task_of_the_block_is_cancelled_only_if_the_lock_is_taken_away(programs, caplog):
+    async with coord.lock("hasty"):
+        helper = asyncio.create_task(asyncio.sleep(99))
+    await eventually(lambda: not sessions("hasty"))
+    assert "is released, although the task sleep" in caplog.text
+    async with coord.lock("jobs") as grant:
+        worker = asyncio.create_task(asyncio.sleep(99))
+        remove = (COORDCTL, "member", "remove", "jobs", sessions()[0].member)
+        contextvars.Context().run(programs.start, *remove)
+        await grant.stop.wait()
+    await eventually(lambda: not sessions())
+    assert worker.cancelled()
+    assert helper.cancel()
+
+
+def test_a_program_that_ends_with_the_thread_of_its_block_releases_the_lock(programs):
+    programs.script("""
+        import threading, coord.sync
+
+        with coord.sync.lock("jobs"):
+            threading.Thread(target=threading.main_thread().join).start()
+    """).finish()
+    assert use(timeout_ms=30_000)

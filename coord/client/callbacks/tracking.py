@@ -1,4 +1,4 @@
-"""Records the jobs, tasks, threads and processes that the work and on_promote start.
+"""Records the jobs, tasks, threads and processes that the work, on_promote and locks start.
 
 Other tools wrap and restore `Thread.start`, `submit` and `Popen.__init__` at will, so this wraps
 the functions below those. Python's hooks do not suffice: the next task factory replaces ours, and
@@ -19,16 +19,16 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from coord.client.callbacks import origins, processes
-from coord.client.callbacks.calls import Call, current_call, running_for
 from coord.client.callbacks.spawned import Item
+from coord.client.locks.scope import Owner, current_owners, inherit, running_for_all
 
-_owners: WeakKeyDictionary[object, Call] = WeakKeyDictionary()
+_owners: WeakKeyDictionary[object, list[Owner]] = WeakKeyDictionary()
 """For the threads and jobs that are about to run."""
 _CLASSES = [one for one in object.__subclasses__() if one.__name__ in ("Thread", "Popen")]
 """The originals, even if a test has replaced them with mocks."""
 
 
-def install(loop: asyncio.AbstractEventLoop) -> None:
+def install(loop: asyncio.AbstractEventLoop | None) -> None:
     _wrap(threading, "_start_new_thread", _start_thread)
     _wrap(threading, "_start_joinable_thread", _start_thread)  # From Python 3.13.
     for original in _CLASSES:
@@ -66,14 +66,14 @@ def _wrap(owner: Any, name: str, wrapper: Callable[..., object]) -> None:
 
 
 def _start_thread(start: Any, /, *args: Any, **keywords: Any) -> object:
-    if (call := current_call.get()) and call.spawned and call.spawned.is_work:
+    for owner, spawned in current_owners():
         new = origins.argument("threading", "self")  # Debuggers replace the arguments.
         ignored = getattr(new, "daemon", True) or origins.is_handling_signal()
-        if not ignored and (origin := call.spawned.origin(origins.THREADS)):
-            _owners[new] = call
+        if spawned.is_work and not ignored and (origin := spawned.origin(origins.THREADS)):
+            _owners.setdefault(new, []).append(owner)
             if sys.version_info >= (3, 14):  # It will enter a context of its own.
-                new._context.run(current_call.set, call)
-            call.spawned.add(new, Item(f"the thread {new.name}", origin, partial(_has_ended, new)))
+                new._context.run(inherit, owner)
+            spawned.add(new, Item(f"the thread {new.name}", origin, partial(_has_ended, new)))
     return start(*args, **keywords)
 
 
@@ -82,27 +82,30 @@ def _has_ended(started: threading.Thread) -> bool:
 
 
 def _run(run: Any, runnable: object, /, *args: Any) -> object:
-    if (call := _owners.pop(runnable, None)) is None:
+    if (owners := _owners.pop(runnable, None)) is None:
         return run(runnable, *args)
-    with running_for(call):
+    with running_for_all(owners):
         return run(runnable, *args)
 
 
 def _submit(init: Any, job: object, future: Future[Any], function: Any, /, *args: Any) -> None:
     init(job, future, function, *args)
-    if call := _add_job(function[0] if isinstance(function, tuple) else function, future):
-        _owners[job] = call
+    if owners := _add_job(function[0] if isinstance(function, tuple) else function, future):
+        _owners[job] = owners
 
 
-def _add_job(function: object, future: Future[Any]) -> Call | None:
-    if not ((call := current_call.get()) and call.spawned and call.spawned.accepts_jobs()):
-        return None
+def _add_job(function: object, future: Future[Any]) -> list[Owner]:
+    if not (
+        owners := {one: spawned for one, spawned in current_owners() if spawned.accepts_jobs()}
+    ):
+        return []
     function = origins.argument("asyncio.base_events", "func") or function  # Without wrappers.
     if function is socket.getaddrinfo or function is socket.getnameinfo:
-        return None  # Name lookups do no work, and they hang just when the network fails.
+        return []  # Name lookups do no work, and they hang just when the network fails.
     name = getattr(origins.unwrap(function), "__qualname__", type(function).__name__)
-    call.spawned.add(future, Item(f"the job {name}", call.spawned.origin(None), future.done))
-    return call
+    for spawned in owners.values():
+        spawned.add(future, Item(f"the job {name}", spawned.origin(None), future.done))
+    return list(owners)
 
 
 async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any) -> object:
@@ -125,20 +128,19 @@ async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any)
 
 def _start_process(start: Any, child: Any, /, *args: Any, **keywords: Any) -> None:
     start(child, *args, **keywords)
-    if (call := current_call.get()) and call.spawned and call.spawned.is_work:
-        origin = call.spawned.origin(origins.PROCESSES)
+    for _, spawned in current_owners():
+        origin = spawned.is_work and spawned.origin(origins.PROCESSES)
         if origin and (found := processes.find(child.pid)):
-            call.spawned.add_process(found, origin)
+            spawned.add_process(found, origin)
 
 
 def _create_task(create_task: Any, /, *args: Any, **keywords: Any) -> object:
     task = create_task(*args, **keywords)
-    if not ((call := current_call.get()) and call.spawned and task.get_loop() is call.loop):
-        return task
-    if not task.done() and (origin := call.spawned.origin(origins.TASKS)):
-        # What the cleanup of cancelled work starts is part of that cleanup.
-        creator = asyncio.current_task(call.loop) if call.cancel_requested else None
-        shielded = creator is not None and creator.cancelling() > 0
-        name = getattr(task.get_coro(), "__qualname__", task.get_name())
-        call.spawned.add(task, Item(f"the task {name}", origin, task.done, task, shielded))
+    for owner, spawned in () if task.done() else current_owners():
+        if task.get_loop() is owner.loop and (origin := spawned.origin(origins.TASKS)):
+            # What the cleanup of cancelled work starts is part of that cleanup.
+            creator = asyncio.current_task(owner.loop) if owner.cancel_requested else None
+            shielded = creator is not None and creator.cancelling() > 0
+            name = getattr(task.get_coro(), "__qualname__", task.get_name())
+            spawned.add(task, Item(f"the task {name}", origin, task.done, task, shielded))
     return task

@@ -5,5 +5,6 @@ background event loop, also for asyncio programs, so that all threads and event 
 share their connections, and a busy event loop delays no heartbeat.
 
 `aio.py`, `sync.py` and `blocks.py` have the `with` statements, `use.py` acquires, holds and
-releases, and `connections.py` keeps connections open between uses.
+releases, `scope.py` has what a block has started, and `connections.py` keeps connections
+open between uses. `opening.py` and `holders.py` also serve `coordctl lock`.
 """

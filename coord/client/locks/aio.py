@@ -7,7 +7,15 @@ from functools import wraps
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, Unpack
 
-from coord.client.locks.blocks import Lock, LockGrant, LockOptions, check_decorated, report_loss
+from coord.client.locks.blocks import (
+    Lock,
+    LockGrant,
+    LockOptions,
+    calling_module,
+    check_decorated,
+    report_loss,
+)
+from coord.client.locks.scope import Scope
 from coord.client.locks.use import LockUse
 from coord.errors import LockLost
 
@@ -39,12 +47,13 @@ def lock(
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
     LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
     `release_timeout`. A block that does not end then ends the process, as a member's work does.
+    The release also waits for the jobs, tasks, threads and processes that the block has started.
 
     The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
-    `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. If `timeout_ms` is above 0, it is
-    also the default of `open_timeout_ms`, but at least 5 s.
+    `host_clock`, `open_timeout_ms`, `end_stuck_callbacks` and `track_work`. If `timeout_ms` is
+    above 0, it is also the default of `open_timeout_ms`, but at least 5 s.
     """
-    return AsyncLock(group, timeout_ms, options)
+    return AsyncLock(group, timeout_ms, options, calling_module())
 
 
 class _Interrupter:
@@ -54,6 +63,7 @@ class _Interrupter:
         self.stop = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[object] | None = None
+        self._scope: Scope | None = None
         self._cancellations = 0
         """Those that were pending when the block began."""
         self._urgent = self._cancelled = False
@@ -63,7 +73,8 @@ class _Interrupter:
         with suppress(RuntimeError):  # The loop is closed.
             self._loop.call_soon_threadsafe(self._interrupt, urgent)
 
-    def begin(self) -> None:
+    def begin(self, scope: Scope | None) -> None:
+        self._scope = scope
         self._task = asyncio.current_task()
         self._cancellations = self._task.cancelling() if self._task else 0
         if self._urgent:
@@ -82,12 +93,17 @@ class _Interrupter:
 
     def _cancel(self) -> None:
         if self._task is not None and not self._cancelled:
+            if self._scope is not None:
+                self._scope.prepare_stop()
+                self._scope.cancel_requested = True
             self._cancelled = self._task.cancel()
 
 
 class AsyncLock(Lock[asyncio.Event]):
-    def __init__(self, group: str, timeout_ms: int | None, options: LockOptions) -> None:
-        super().__init__(group, timeout_ms, options)
+    def __init__(
+        self, group: str, timeout_ms: int | None, options: LockOptions, module: str
+    ) -> None:
+        super().__init__(group, timeout_ms, options, module)
         self._interrupters: dict[LockUse, _Interrupter] = {}
 
     def __call__(
@@ -97,7 +113,7 @@ class AsyncLock(Lock[asyncio.Event]):
 
         @wraps(function)
         async def locked(*args: P.args, **keywords: P.kwargs) -> T:
-            async with AsyncLock(*self._arguments):
+            async with AsyncLock(*self._arguments, self._module):
                 return await function(*args, **keywords)
 
         return locked
@@ -114,7 +130,7 @@ class AsyncLock(Lock[asyncio.Event]):
                 await asyncio.wrap_future(use.finished)
             raise
         self._interrupters[use] = interrupter
-        interrupter.begin()
+        interrupter.begin(use.scope)
         return grant
 
     async def __aexit__(

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
@@ -11,7 +12,9 @@ from dataclasses import replace
 from math import ceil, inf
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
+from coord.client.callbacks import origins, tracking
 from coord.client.locks.connections import Target
+from coord.client.locks.scope import Scope
 from coord.client.locks.use import LockRequest, LockUse
 from coord.client.records import Grant
 from coord.client.runtime.fork import require_usable_grpc
@@ -43,6 +46,7 @@ class LockOptions(TypedDict, total=False):
     host_clock: str
     open_timeout_ms: int
     end_stuck_callbacks: bool
+    track_work: bool
 
 
 class LockGrant(Grant, Generic[Event]):
@@ -110,6 +114,11 @@ def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
+def calling_module() -> str:
+    """That of the caller's caller."""
+    return origins.module_of(sys._getframe(2))
+
+
 def check_decorated(function: Callable[..., object], *, is_async: bool) -> None:
     """Raises InvalidArgument if the function's body would run outside the lock."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -142,7 +151,11 @@ identity is not enough: a pool may enter a block for one request, and then serve
 class Lock(Generic[Event]):
     """May be entered repeatedly, and by several threads or tasks at once."""
 
-    def __init__(self, group: str, timeout_ms: int | None, options: LockOptions) -> None:
+    def __init__(
+        self, group: str, timeout_ms: int | None, options: LockOptions, module: str
+    ) -> None:
+        """`module` takes the lock, so its package is not a library."""
+        self._module, self._track = module, options.get("track_work", True)
         self._arguments = group, timeout_ms, options
         """A decorated function reads the environment at each call, not when it is defined."""
         self._request = lock_request(group, timeout_ms, options)
@@ -177,6 +190,11 @@ class Lock(Generic[Event]):
         caller = _Caller.current()
         _enclosing.set((*(one for one in _enclosing.get() if not one[0].ended), (use, caller)))
         self._entered[use] = caller, grant
+        if self._track:
+            loop = asyncio.get_running_loop() if isinstance(stop, asyncio.Event) else None
+            tracking.install(loop)
+            use.scope = Scope(granted.group, self._module, loop)
+            use.scope.enter()
         return grant
 
     def _leave(self) -> LockUse:
@@ -190,6 +208,8 @@ class Lock(Generic[Event]):
                 f"cannot tell which use of the lock '{self._request.group}' has ended: leave it "
                 f"where it was entered, or call lock() for each use"
             )
+        if uses[0].scope is not None:
+            uses[0].scope.leave()
         uses[0].end()
         del self._entered[uses[0]]
         return uses[0]

@@ -7,7 +7,14 @@ from functools import wraps
 from types import TracebackType
 from typing import ParamSpec, TypeVar, Unpack
 
-from coord.client.locks.blocks import Lock, LockGrant, LockOptions, check_decorated, report_loss
+from coord.client.locks.blocks import (
+    Lock,
+    LockGrant,
+    LockOptions,
+    calling_module,
+    check_decorated,
+    report_loss,
+)
 from coord.client.locks.use import LockUse
 from coord.errors import InvalidArgument
 
@@ -27,7 +34,7 @@ def lock(
     A thread cannot be cancelled, so a long block must check `grant.stop`, and end when it is set.
     Leaving the block raises LockLost if the lease was lost before.
     """
-    return BlockingLock(group, timeout_ms, options)
+    return BlockingLock(group, timeout_ms, options, calling_module())
 
 
 class BlockingLock(Lock[threading.Event]):
@@ -36,7 +43,7 @@ class BlockingLock(Lock[threading.Event]):
 
         @wraps(function)
         def locked(*args: P.args, **keywords: P.kwargs) -> T:
-            with BlockingLock(*self._arguments):
+            with BlockingLock(*self._arguments, self._module):
                 result = function(*args, **keywords)
             if inspect.iscoroutine(result):  # Another decorator has hidden an `async def`.
                 result.close()

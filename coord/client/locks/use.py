@@ -1,23 +1,28 @@
 """One use of a lock: a member that joins, holds one slot while a block runs, and leaves.
 
 To the member, the block is an `on_demote` that has not returned. So the slot is not released while
-the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`).
+the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`). What
+the block has started counts as a part of it.
 """
 
 import asyncio
+import atexit
 import contextvars
 import os
 import shlex
 from collections.abc import Awaitable, Callable
+from concurrent import futures
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 
 from coord.client.aio import Member
 from coord.client.callbacks.calls import current_call
+from coord.client.callbacks.spawned import POLL_MS, REMEDY, describe
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
+from coord.client.locks.scope import Scope, current_scopes
 from coord.client.records import Grant
 from coord.client.runner import SessionRunner
 from coord.client.runtime.loop_thread import shared_loop
@@ -33,7 +38,11 @@ UNEXPLAINED_MS = 1_000
 awaited this long."""
 SUSPECT_MS = 5_000
 """A wait that may be a deadlock is logged after this time."""
+LEAVE_MS = 1_000
+"""How long leaving a block waits for what it has started. The wait goes on in the background."""
 
+_outlasting: dict["LockUse", Future[None]] = {}
+"""The uses whose block has left something running, each with the end of its release."""
 _running: set[asyncio.Task[None]] = set()
 
 
@@ -71,6 +80,10 @@ class LockUse:
         """Why the block was asked to end."""
         self.why_lost = ""
         """Why another holder may have begun before the block ended."""
+        self.scope: Scope | None = None
+        """Set when the block begins, unless `track_work` is off."""
+        self._outer = [scope for scope in current_scopes() if scope.group == request.group]
+        self._demoted = False
         self._on_stop: Callable[[bool], object] | None = on_stop
         self._loop = shared_loop()
         self._pid = os.getpid()
@@ -106,6 +119,8 @@ class LockUse:
         return member.term(grant.slot) == grant.term
 
     def _start(self) -> None:
+        for scope in self._outer:
+            scope.waiters.add(self)
         self._task = self._loop.create_task(self._run())
         _running.add(self._task)
         self._task.add_done_callback(self._finish)
@@ -114,19 +129,32 @@ class LockUse:
         if self._task is None:
             if not self.finished.done():
                 self.finished.set_result(None)
-        elif not self._leaving.is_set():
+        elif not self._leaving.is_set() and self not in _outlasting:
             self._check_loss()
+            if self.scope is not None and self.scope.running():
+                _outlasting[self] = Future()
+                self._await_started(self.scope, self._loop.time())
+                return
             self._leaving.set()
             if self._grant is None:
                 self._task.cancel()
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         _running.discard(task)
+        self._stop_waiting()
+        if self.scope is not None:
+            self.scope.released = True
+        if released := _outlasting.pop(self, None):
+            released.set_result(None)
         self._member = self._task = self._on_stop = None
         error = None if task.cancelled() else task.exception()
         if error is not None and self._grant is not None:
             log.error("the lock '%s' was not released", self.request.group, exc_info=error)
         self._answer(error)
+
+    def _stop_waiting(self) -> None:
+        while self._outer:
+            self._outer.pop().waiters.discard(self)
 
     def _answer(self, error: BaseException | None) -> None:
         self._failure = None
@@ -165,6 +193,7 @@ class LockUse:
                 self._grant = await self._acquire(member, connection)
                 self._session = self._tracker.session
                 note_acquired(member)
+                self._stop_waiting()
                 self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
@@ -310,6 +339,9 @@ class LockUse:
             return None
         if (call := current_call.get()) is not None:
             call.name = f"the block that holds the lock '{grant.group}'"
+            if self.ended:
+                call.name = f"the work that was started by {call.name}"
+        self._demoted = True
         self._check_loss(grant.why)
         self._ask_to_stop(grant.why, urgent=bool(self.why_lost))
         return self._await_block(grant.why)
@@ -324,9 +356,51 @@ class LockUse:
         overdue.cancel()
 
     def _ask_to_stop(self, why: str, *, urgent: bool) -> None:
-        if self._on_stop is None or self.ended:
+        if self._on_stop is None or (self.ended and self not in _outlasting):
             return
         first, self.why_stop = not self.why_stop, self.why_stop or why
         self._on_stop(urgent)
         if first:
             log.warning("the block that holds the lock '%s' must end: %s", self.request.group, why)
+
+    # After the block.
+
+    def _await_started(self, scope: Scope, since_s: float, logged: bool = False) -> None:
+        """Keeps the lock while anything runs that the block has started, as a member stays primary
+        when its work returns."""
+        running, waited_ms = scope.running(), (self._loop.time() - since_s) * 1000
+        if len(running) <= len(scope.waiters) or self._leaving.is_set():
+            self._leaving.set()
+            return
+        group, names = self.request.group, ", ".join(map(describe, running[:5]))
+        if not self._keeps_waiting(scope, waited_ms):
+            log.error("the lock '%s' is released, although %s still runs. %s", group, names, REMEDY)
+            self._leaving.set()
+            return
+        if self.why_stop:
+            scope.cancel_tasks()
+        is_ending = all(item.task and item.task.cancelling() for item in running)
+        if not logged and (waited_ms >= LEAVE_MS or not is_ending):
+            log.warning("the release of the lock '%s' waits for %s. %s", group, names, REMEDY)
+            logged = True
+        if waited_ms >= LEAVE_MS:
+            self._answer(None)
+        self._loop.call_later(POLL_MS / 1000, self._await_started, scope, since_s, logged)
+
+    def _keeps_waiting(self, scope: Scope, waited_ms: float) -> bool:
+        in_time = waited_ms < self._tracker.release_timeout_ms
+        if scope.waiters:  # Any of the rest may be waiting for those, and so for this release.
+            return in_time and not self.why_stop
+        if self._demoted:  # The member ends the process.
+            return in_time or self.request.end_stuck_callbacks
+        # A job ends by itself. Anything else may be a helper, which would keep the lock for good.
+        return in_time or scope.has_jobs()
+
+
+@atexit.register
+def _release_at_exit() -> None:
+    """Python has joined the threads by now. Without this, the holder would count as crashed."""
+    uses = {use: released for use, released in _outlasting.copy().items() if not use.inherited}
+    for use in uses:
+        use._loop.call_soon_threadsafe(use._leaving.set)
+    futures.wait(uses.values(), LEAVE_MS / 1000)
