@@ -241,7 +241,7 @@ def use_locks(options: Options, rng: SimRandomSource) -> Options:
 
 def _with_lock_options(plan: GroupOptions, options: Options, rng: SimRandomSource) -> GroupOptions:
     plan = replace(plan, min_hold_ms=int(rng.one_of([0, 700]) * options.time_scale))
-    if rng.happens(0.6):
+    if rng.happens(0.6) or plan.spec.failsafe_ms:
         return plan
     spec = GroupSpec(lease_ms=options.settings.lease_default_ms)
     return replace(plan, spec=spec, members=2, locks=2, temporary=True)

@@ -89,7 +89,7 @@ async def use_at(endpoint: str, names: list[str]) -> None:
                     create=True,
                 )
                 await stream.write(member_pb2.SessionRequest(open=opening))
-            closed = set()
+            closed: set[bytes] = set()
             async with asyncio.timeout(60):
                 while len(closed) < len(batch):
                     reply = await stream.read()
