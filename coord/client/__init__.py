@@ -19,7 +19,8 @@ code. The other modules, by job:
 - Running a session: `runner` connects the rules to the nodes and to the application. `joining`
   opens sessions, with the request in `registration`, and waits for a `predecessor` that still holds
   the id. `connection` says why there is no session, `releases` gives slots back, `slots` notices
-  those that the group lacks, and `work` is `run_while_primary`.
+  those that the group lacks, and `work` is `run_while_primary`. `blocked_loop` renews the lease
+  while the event loop cannot.
 - On the member's host: `witness` registers the process with the agent, and `drill` crashes or
   freezes it on request.
 - The packages: `transport` reaches the nodes, `callbacks` runs the application's code, `failsafe`

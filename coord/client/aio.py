@@ -67,8 +67,9 @@ class Member(MemberAliases):
 
     After a demotion, the member renews its lease while the work stops, up to the group's
     `release_timeout`. Code that still runs then is cancelled again, and a second later the process
-    exits with status 70. That happens sooner if the lease would end first, or if the event loop is
-    blocked while the code runs. docs/how-to/sdk-stopping.md says which threads and processes count.
+    exits with status 70. That happens sooner if the lease would end first. A primary whose event
+    loop is blocked also keeps its lease for `release_timeout`, and then exits if the code is
+    running. docs/how-to/sdk-stopping.md says which threads and processes count.
     """
 
     @accept_old_keywords

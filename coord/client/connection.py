@@ -58,9 +58,13 @@ class ConnectionMonitor:
             return ConnectionStatus("joining", cause or self._silence)
         if lease is None:
             cause = cause or "the member rejoins when its work has stopped"
-        elif self._pool.clock.member_ms() >= lease.ends_ms:
+        elif self._pool.clock.member_ms() >= lease.ends_ms and not self._is_renewed_by_thread():
             cause = cause or self._silence
         return ConnectionStatus("reconnecting" if cause else "connected", cause)
+
+    def _is_renewed_by_thread(self) -> bool:
+        latest, now = self._tracker.latest_authority(), self._pool.clock.member_ms()
+        return latest is not self._tracker.authority and now < latest.until_ms
 
     async def log_losses(self) -> None:
         """Runs until the member leaves."""

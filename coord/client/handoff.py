@@ -10,6 +10,7 @@ new process continue under the same terms. The rules of `session.py` hold across
   being released.
 """
 
+import itertools
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Self, TypeAlias
@@ -95,7 +96,7 @@ class HandoffTracker(LeaseTracker):
         self.lease_ms, self.heartbeat_ms = handoff.lease_ms, handoff.heartbeat_ms
         self._drift_ppm, self._index = handoff.drift_ppm, handoff.index
         self._era = handoff.era + 1
-        self._sequence = self._era * SEQUENCES_PER_ERA
+        self._sequences = itertools.count(self._era * SEQUENCES_PER_ERA + 1)
         self._highest, self._given_up = dict(handoff.highest), dict(handoff.given_up)
         self._heartbeat_at = now
         if handoff.terms:

@@ -9,10 +9,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import Context
-
-import grpc
 
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
@@ -59,10 +56,7 @@ class LossReporter:
             try:
                 if self._pool.makes_calls and (endpoint := self._endpoint()):
                     request = self._request(session, slot, term, reason)
-                    with suppress(grpc.RpcError):
-                        self._pool.call_blocking(
-                            endpoint, MemberServiceStub, "Heartbeat", request, TIMEOUT_S
-                        )
+                    self._pool.blocking_caller(endpoint).call(endpoint, request, TIMEOUT_S)
             finally:
                 sent.set()
 

@@ -11,8 +11,8 @@ from coord.interfaces import Clock
 class Ownership:
     """Reads the tracker's current `Authority` and the clock on every call.
 
-    It takes no lock and does not depend on the event loop. If the loop is stuck, the deadline
-    passes and the member stops being primary.
+    It takes no lock and does not depend on the event loop. If nothing renews the lease, the
+    deadline passes and the member stops being primary.
     """
 
     def __init__(self, tracker: LeaseTracker, clock: Clock) -> None:
@@ -39,7 +39,7 @@ class Ownership:
     def left_ms(self) -> int:
         """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has
         ended."""
-        return max(0, self._tracker.authority.until_ms - self._clock.member_ms())
+        return max(0, self._tracker.latest_authority().until_ms - self._clock.member_ms())
 
     def may_start(self, slot: int, term: int) -> bool:
         """As `term`, with a new reading of the host clock. A grant that arrived during a pause of
@@ -57,17 +57,17 @@ class Ownership:
         if os.getpid() != self._pid:
             return {}  # A forked child inherits the parent's memory, but is never primary.
         while True:
-            authority = self._tracker.authority
+            authority = self._tracker.latest_authority()
             now = self._clock.member_ms()
             # If it is unchanged, it was current when the clock was read.
-            if authority is self._tracker.authority:
+            if authority is self._tracker.latest_authority():
                 return dict(authority.terms) if now < authority.until_ms else {}
 
     def term(self, slot: int) -> int | None:
         if os.getpid() != self._pid:
             return None
         while True:
-            authority = self._tracker.authority
+            authority = self._tracker.latest_authority()
             term = authority.term(slot, self._clock.member_ms())
-            if authority is self._tracker.authority:
+            if authority is self._tracker.latest_authority():
                 return term

@@ -17,6 +17,8 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import member_pb2
 from coord.client import drill
 from coord.client.backoff import PromotionBackoff
+from coord.client.blocked_loop import LeaseKeeper
+from coord.client.callbacks import exiting
 from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.sequencer import Callback, Callbacks
 from coord.client.connection import ConnectionMonitor
@@ -35,7 +37,7 @@ from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
 from coord.client.releases import ReleaseSender
 from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.runtime.timers import DeadlineTimer
+from coord.client.runtime.timers import DeadlineTimer, lateness_meter
 from coord.client.serving import ServingReporter
 from coord.client.session import (
     Action,
@@ -52,6 +54,7 @@ from coord.client.session import (
 )
 from coord.client.slots import SlotCount
 from coord.client.stalls import StallMonitor
+from coord.client.transport.blocking import BlockingCaller
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
 from coord.client.withdrawal import Withdrawal
@@ -185,6 +188,18 @@ class SessionRunner:
         self._extended_ms = 0
         self._pauses = PauseMonitor(self._name, pool.clock, self.ownership, self.expedite_heartbeat)
         self.stop_at_ms = self._stalls.stop_at_ms
+        self._lateness = lateness_meter(pool.clock)
+        self._keeper = LeaseKeeper(
+            self._name,
+            self._tracker,
+            pool,
+            endpoint=lambda: self._streams.endpoint,
+            status=self._status_while_blocked,
+            resume=self._resume_after_block,
+        )
+        # A witness reports the exit itself, and may know of further processes.
+        if pool.makes_calls and not under_agent and not open_request.witness:
+            exiting.owners[id(self)] = self
 
     @property
     def clock(self) -> Clock:
@@ -287,6 +302,7 @@ class SessionRunner:
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
         self._losses.close()
+        self._keeper.stop()
         self._pauses.close()
         self.serving.close()
         self.handover.close()
@@ -363,6 +379,31 @@ class SessionRunner:
     def expedite_heartbeat(self) -> None:
         self._run_actions(self._tracker.expedite_heartbeat(self._now()))
 
+    # Without the event loop.
+
+    def session_to_close(self) -> tuple[bytes, BlockingCaller] | None:
+        """See `exiting.SessionOwner`. A session that the nodes refuse to renew keeps its slots."""
+        session = self._tracker.session or self._promoted_session
+        if not session or self.closed or self.ownership.inherited or not self.ownership.left_ms():
+            return None
+        return session, self._pool.blocking_caller(self._streams.endpoint)
+
+    def _status_while_blocked(self) -> member_pb2.Beat | None:
+        if self._now() < self._failsafe.partition_until_ms:
+            return None
+        message = member_pb2.Beat()
+        message.CopyFrom(self._report)
+        message.not_serving = self.serving.why_not(message.detail)
+        return message
+
+    def _resume_after_block(self, response: member_pb2.HeartbeatResponse) -> None:
+        """After a unary heartbeat, the node sends nothing on the stream until that has one too."""
+        if not self.closed:
+            self.expedite_heartbeat()
+            for request in response.release_requested:
+                self._handle_release_request(request)
+            self.changes.notify()
+
     # Actions from the tracker.
 
     def _run_actions(self, actions: list[Action]) -> None:
@@ -408,6 +449,8 @@ class SessionRunner:
                     self._promoted_session = self._tracker.session or b""
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
+                    if self._stalls.shares_loop and self._pool.makes_calls:
+                        self._keeper.start()
                     self.callbacks.promote(self._grant(slot, term))
                     self.serving.promoted(slot, term)
                     self.changes.notify()
@@ -476,6 +519,7 @@ class SessionRunner:
 
     def _tick(self) -> None:
         self._tick_timer, now = None, self._now()
+        self._lateness.ran_ms = now
         self._tracker.wall_offset_ms = self._pool.clock.wall_ms() - int(now)
         self._follow_load()
         self._run_actions(self._tracker.tick(now))
@@ -490,6 +534,8 @@ class SessionRunner:
 
     def _stopped(self, grant: Grant) -> None:
         self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))
+        if not self._owned() and not self._tracker.stopping:
+            self._keeper.stop()
         self.changes.notify()
 
     def _work_failed(self, grant: Grant, reason: str) -> None:
@@ -505,6 +551,7 @@ class SessionRunner:
 
     def _handle_response(self, response: member_pb2.SessionResponse) -> None:
         now, tracker = self._now(), self._tracker
+        self._lateness.ran_ms = now
         match response.WhichOneof("kind"):
             case "acks":
                 self._registration.follow_cluster()

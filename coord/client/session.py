@@ -28,11 +28,11 @@ States of a slot:
     offered --lease valid--> held --lost or release requested--> stopping --stopped--> released
 """
 
+import itertools
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from heapq import heappop, heappush
-from itertools import islice
 from math import inf
 from typing import TypeAlias
 
@@ -174,6 +174,18 @@ class Authority:
 
 
 @dataclass(frozen=True, slots=True)
+class Renewal:
+    """A heartbeat that another thread sends while the event loop is blocked."""
+
+    session: bytes
+    sequence: int
+    index: int
+    """That of the newest roles at the time."""
+    authority: Authority
+    """What holds once it is acknowledged."""
+
+
+@dataclass(frozen=True, slots=True)
 class _SentHeartbeat:
     at_ms: MemberMs
     taken: tuple[tuple[int, int], ...]
@@ -275,7 +287,10 @@ class LeaseTracker:
         self._promote_at: MemberMs | None = None
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
-        self._sequence = 0
+        self._sequences = itertools.count(1)
+        """Threads share it: an acknowledgement must not fit a heartbeat that was sent later."""
+        self._renewed: Authority | None = None
+        """The result of `finish_renewal`, and the only field that other threads set."""
         self._sent: dict[int, _SentHeartbeat] = {}
         self._sending = False
         self._pace = Pace()
@@ -375,6 +390,37 @@ class LeaseTracker:
             if not self._warned:
                 times.append(self.authority.until_ms - self.lease_ms // 3)
         return min(times, default=None)
+
+    # For any thread. The event loop may go on at any point in these.
+
+    def latest_authority(self) -> Authority:
+        """`authority`, or a renewal of the same session that no event has taken over yet."""
+        renewed, own = self._renewed, self.authority
+        if renewed is not None and renewed.terms is own.terms and renewed.until_ms > own.until_ms:
+            return renewed
+        return own
+
+    def begin_renewal(self, now: MemberMs) -> Renewal | None:
+        """Rule 1. None unless the member has work that needs the lease."""
+        session = self.session
+        terms, lease_ms, drift_ppm = self._terms, self.lease_ms, self._drift_ppm
+        if session is None or not self._sending or not (terms or self.stopping):
+            return None
+        authority = Authority(holder_deadline_ms(now, lease_ms, drift_ppm), terms)
+        sent = Renewal(session, next(self._sequences), self._index, authority)
+        # A session counts as ended before any of these fields changes.
+        return None if session in self._ended else sent
+
+    def finish_renewal(
+        self, now: MemberMs, sent: Renewal, index: int, owned: Mapping[int, int]
+    ) -> None:
+        """It was acknowledged, with the roles at log `index`. Rules 3 and 5 apply. Only the event
+        loop can demote, so the lease is left to run out if a slot was taken away."""
+        latest = self.latest_authority()
+        is_current = sent.authority.terms is latest.terms and index >= sent.index
+        owns_all = dict(latest.terms).items() <= owned.items()
+        if is_current and owns_all and now < latest.until_ms < sent.authority.until_ms:
+            self._renewed = sent.authority
 
     # Events.
 
@@ -620,6 +666,8 @@ class LeaseTracker:
     def _expire(self, now: MemberMs) -> list[Action]:
         """Applies lease expiry (rule 3). Runs before each event is handled."""
         actions: list[Action] = []
+        if self._renewed is not None and (latest := self.latest_authority()) is not self.authority:
+            self.authority, self._deadline, self._warned = latest, latest.until_ms, False
         if self.authority.terms and now >= self.authority.until_ms:
             self.ran_out_at = self.authority.until_ms
             why = "the lease ran out: no heartbeat was acknowledged in time"
@@ -771,18 +819,18 @@ class LeaseTracker:
 
     def _send_heartbeat(self, now: MemberMs, *, hedge: bool = False) -> list[Action]:
         assert self.session is not None
-        self._sequence += 1
+        sequence = next(self._sequences)
         count = int(min(len(self._unconfirmed), self._unconfirmed_max)) if self._can_serve else 0
-        taken = tuple(islice(self._unconfirmed.items(), count))
+        taken = tuple(itertools.islice(self._unconfirmed.items(), count))
         if taken:
             self._confirmed_at = now
         # Terms that are held back are reported as soon as the member can serve.
         self._confirm_soon = bool(self._unconfirmed) and not taken
         self._pace.sent(now)
-        self._sent[self._sequence] = _SentHeartbeat(now, taken, self._promotions, self._index)
+        self._sent[sequence] = _SentHeartbeat(now, taken, self._promotions, self._index)
         if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]
-        actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
+        actions: list[Action] = [SendHeartbeat(self.session, sequence, taken, hedge)]
         if hedge and not self._pace.overloaded:
             return actions
         self._last_heartbeat_at, wait_ms = now, self.heartbeat_ms
@@ -795,7 +843,7 @@ class LeaseTracker:
             sparing = self._releases and not valid
             self._repeat_at = now + self.lease_ms if sparing else self._heartbeat_at
             limit = None if valid else REPEATED_MAX
-            for slot, (term, stepping_down) in islice(self._releases.items(), limit):
+            for slot, (term, stepping_down) in itertools.islice(self._releases.items(), limit):
                 actions.append(SendReleased(self.session, slot, term, stepping_down))
         return actions
 

@@ -17,6 +17,7 @@ from coord.client.aio import Member
 from coord.client.callbacks.sequencer import Callback
 from coord.client.runtime.loop_binding import LoopBinding
 from coord.client.sync import MemberOptions
+from coord.client.transport.blocking import BlockingCaller
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
@@ -207,8 +208,8 @@ class _MemberPool(StreamFactory):
     async def call(self, *args: Any, **options: Any) -> Any:
         return await self._shared.call(*args, **options)
 
-    def call_blocking(self, *args: Any, **options: Any) -> None:
-        self._shared.call_blocking(*args, **options)
+    def blocking_caller(self, first: str | None) -> BlockingCaller:
+        return self._shared.blocking_caller(first)
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)

@@ -48,7 +48,7 @@ class StallMonitor:
         self._clock = clock
         self._nodes_failing = nodes_failing
         self._under_agent = under_agent
-        self._shares_loop = not under_agent and threading.current_thread().name != THREAD_NAME
+        self.shares_loop = not under_agent and threading.current_thread().name != THREAD_NAME
         """Whether the application's code runs in the member's event loop."""
         self._meter = lateness_meter(clock)
         self._losses: deque[MemberMs] = deque(maxlen=LOSSES_KEPT)
@@ -101,12 +101,12 @@ class StallMonitor:
     def stop_at_ms(self, margin_ms: int) -> MemberMs:
         """When work with this stop margin has to stop, unless the lease is renewed. A stall that
         the work may have caused gives it no more time: its next one could outlast the lease."""
-        until_ms, last = self._tracker.authority.until_ms, last_interruption(self._clock)
+        until_ms, last = self._tracker.latest_authority().until_ms, last_interruption(self._clock)
         stop_ms = until_ms - margin_ms
         if last is None:
             return stop_ms
         if not last.is_pause and (
-            self._shares_loop or _was_computing(self._meter.between(last.began_ms, last.ended_ms))
+            self.shares_loop or _was_computing(self._meter.between(last.began_ms, last.ended_ms))
         ):
             return stop_ms
         return last.delay_stop(stop_ms, until_ms, self._tracker.lease_ms)
@@ -114,7 +114,7 @@ class StallMonitor:
     def describe_ongoing(self) -> tuple[str, str]:
         """The stall that holds up the event loop now, and the remedy. For the watchdog's thread."""
         stall = self._meter.ongoing(self._tracker.authority.until_ms - self._margin_ms())
-        what = "its event loop" if self._shares_loop else "its process"
+        what = "its event loop" if self.shares_loop else "its process"
         summary = f"{what} has stalled for {stall.total_ms} ms so far ({stall.cpu_ms} ms of CPU)"
         return summary, self._remedy(stall)
 
@@ -138,7 +138,7 @@ class StallMonitor:
 
     def _kind(self, stall: Stall) -> str:
         if not _was_computing(stall):
-            blocked = "a blocking call in the event loop, or " if self._shares_loop else ""
+            blocked = "a blocking call in the event loop, or " if self.shares_loop else ""
             return f"{blocked}the process was stopped or got no CPU"
         if stall.loop_cpu_ms * 2 > stall.cpu_ms:
             return "code in the event loop was computing"
@@ -153,7 +153,7 @@ class StallMonitor:
             return f"Check the load of this host, or {lease}"
         if _was_computing(stall):
             first = "Move the computation to a worker process"
-        elif self._shares_loop:
+        elif self.shares_loop:
             first = "Move blocking calls to coord.run_blocking, check the load of this host"
         else:
             return f"Check the load of this host, or {lease}"

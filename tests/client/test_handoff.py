@@ -30,7 +30,7 @@ def test_the_successor_keeps_the_term_and_the_deadline() -> None:
     assert second.is_primary(0, 2969)
     assert not second.is_primary(0, 2970)
     # A heartbeat is sent at once, with a sequence number that the first process never used.
-    assert sequence(actions) > first._sequence + 1_000_000
+    assert sequence(actions) > next(first._sequences) + 1_000_000
     second.acked(1100, S1, sequence(actions))
     assert second.is_primary(0, 3969)
 

@@ -80,7 +80,7 @@ LEASES = {"blocked": "12s", "hung": "10s", "payments": "10s"}
 def cluster():
     settings = "".join(
         f'[[group]]\nname = "{name}"\nlease = "{LEASES.get(name, "1s")}"\n'
-        f'release_timeout = "{"300ms" if name == "stuck" else "10s"}"\n'
+        f'release_timeout = "{"300ms" if name in ("stuck", "blocked") else "10s"}"\n'
         for name in [*PROGRAMS, "payments", "outage"]
     )
     with coord.testing.Cluster(nodes=1, groups=[], settings=settings) as cluster:
@@ -153,7 +153,7 @@ def test_another_member_takes_over_from_work_that_hangs(cluster, programs):
 
 def test_hung_work_that_ignores_the_stop_ends_with_its_process(cluster, programs):
     start(programs, "stuck").finish(70)
-    expect_history(cluster, "stuck", "no heartbeat for .* a reports: the work hung")
+    expect_history(cluster, "stuck", "a reports: the work hung")
 
 
 def test_the_recipes_of_the_guide(programs):

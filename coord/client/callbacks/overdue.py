@@ -5,7 +5,7 @@
 2. If the lease was valid at the demotion, the process ends at the latest when an eighth of the
    lease is left, because the successor can start as soon as the lease has ended.
 3. The same bound applies while the event loop is blocked or closed and the code works, because then
-   nothing renews the lease, and nothing tells the code to stop.
+   nothing tells the code to stop. `blocked_loop.py` renews the lease for a release timeout first.
 
 If the lease has run out for lack of acknowledgements, only rule 1 applies. Code that checks
 `is_primary`, or that on_demote stops, learns of the loss only at that moment. An earlier bound
@@ -167,7 +167,8 @@ class OverdueCheck:
             stall, remedy = self._describe_stall()
             self._end(
                 f"the event loop is blocked or closed, so the lease is ending while {names} runs: "
-                f"{stall}. {remedy}",
+                f"{stall}. While the nodes answer, a block may last for the group's release "
+                f"timeout of {self._release_timeout_ms()} ms. {remedy}",
                 next(iter(working)),
                 stall,
             )

@@ -39,9 +39,9 @@ def descendants(ancestors: Iterable[int]) -> list[Process]:
     return list(found)
 
 
-def kill_trees(processes: Iterable[Process]) -> None:
+def kill_trees(processes: Iterable[Process]) -> set[Process]:
     """Kills the processes and their descendants. All are stopped first, because one that is killed
-    no longer shows which children it had."""
+    no longer shows which children it had. Returns them all; they may not have ended yet."""
     stopped: set[Process] = set()
     found = {process for process in processes if process.is_running()}
     while found:
@@ -50,6 +50,7 @@ def kill_trees(processes: Iterable[Process]) -> None:
         found = set(descendants(parents)) - stopped
     for process in stopped:
         _send(process, signal.SIGKILL)
+    return stopped
 
 
 def _send(process: Process, number: int) -> bool:

@@ -9,9 +9,11 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
+from coord.client.callbacks.exiting import replace_process
 from coord.client.callbacks.processes import Process, descendants, kill_trees
 from coord.logqueue import sdk_logger, sdk_queue, stderr
 from coord.system import monotonic_s, sleep
@@ -68,8 +70,14 @@ def end_process(reason: str, log_ms: int, report: Callable[[], threading.Event])
 def exit_with_children(status: int) -> NoReturn:
     """Exits without cleanup, which would wait for the code that is stuck. Any child process may be
     working for that code, so all are killed."""
+
+    def kill_children() -> set[Process]:
+        return kill_trees(descendants([os.getpid()]) + watchdog.processes())
+
     try:
-        kill_trees(descendants([os.getpid()]) + watchdog.processes())
+        with suppress(BaseException):
+            replace_process(status, kill_children)
+        kill_children()
     finally:
         os._exit(status)
 

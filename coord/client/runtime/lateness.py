@@ -56,6 +56,8 @@ class LatenessMeter:
         self.warned_ms: MemberMs | None = None
         """When a member last warned of a stall. The loop's other members then need not."""
         self._examined: set[int] = set()
+        self.ran_ms = MemberMs(0)
+        """When a member last handled a timer or a message."""
         self.expect(inf)
 
     def expect(self, wait_s: float) -> None:
@@ -86,6 +88,11 @@ class LatenessMeter:
         """For another thread, while the loop is held up. `loop_cpu_ms` has no meaning here."""
         delays = [*self._delays.copy(), *filter(None, [self._current_delay()])]
         return _sum_up(delays, start_ms, self._clock.member_ms())
+
+    def blocked_ms(self) -> int:
+        """For how long the loop has run neither the poll nor a member. For another thread."""
+        late_ms = max(0, self._clock.engine_s() - self._due_s) * 1000
+        return min(int(late_ms), self._clock.member_ms() - self.ran_ms)
 
     def _current_delay(self) -> _Delay | None:
         read_s, due_s, now_s = self._read_s, self._due_s, self._clock.engine_s()

@@ -70,6 +70,10 @@ class Credentials:
         return self._loaded_tls.credentials
 
     @property
+    def files(self) -> TlsFiles | None:
+        return self._loaded_tls.files if self._loaded_tls else None
+
+    @property
     def certificate(self) -> bytes | None:
         """The chain that new connections present, in PEM."""
         return self._loaded_tls.files.cert if self._loaded_tls else None

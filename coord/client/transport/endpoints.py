@@ -60,6 +60,12 @@ class Endpoints:
         self._follow_directory()
         return len(self._nodes)
 
+    def starting_at(self, first: str | None) -> tuple[str, ...]:
+        """All nodes, rotated. It changes nothing, so any thread may call it."""
+        names = tuple(dict.fromkeys([*self._nodes, *self._directory.reachable]))
+        at = names.index(first) if first in names else 0
+        return names[at:] + names[:at]
+
     def pick(self, now: int, avoid: Collection[str] = ()) -> tuple[str, int]:
         """Returns the node to try next and the ms to wait first. Nodes in `avoid` are skipped
         unless there is no other."""

@@ -15,7 +15,8 @@ from google.protobuf.message import Message
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.transport.binding import Answer
-from coord.client.transport.causes import connection_cause, proxy_option
+from coord.client.transport.blocking import BlockingCaller
+from coord.client.transport.causes import connection_cause
 from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     MEMBER_OPTIONS,
@@ -169,23 +170,11 @@ class ChannelPool:
             return response
         raise error  # Out here it has no context, which would keep the call and its connection.
 
-    def call_blocking(
-        self,
-        endpoint: str,
-        stub: Callable[[grpc.Channel], object],
-        method: str,
-        request: Message,
-        timeout_s: float,
-    ) -> None:
-        """For another thread while the event loop is blocked. Raises grpc.RpcError."""
-        credentials, options = self._credentials.channel_credentials, [proxy_option()]
-        with (
-            grpc.insecure_channel(endpoint, options)
-            if credentials is None
-            else grpc.secure_channel(endpoint, credentials, options)
-        ) as channel:
-            send = getattr(stub(channel), method)
-            send(request, timeout=timeout_s, metadata=self.metadata(endpoint))
+    def blocking_caller(self, first: str | None) -> BlockingCaller:
+        """For any thread, once the credentials are loaded. Its endpoints begin with `first`."""
+        files = self._credentials.files
+        tls = (files.ca, files.key, files.cert) if files else None
+        return BlockingCaller(self.endpoints.starting_at(first), tls, self.metadata(""))
 
     def verdict(self) -> Conflict | None:
         """An error if retrying is pointless, because of the clusters that the endpoints lead to."""

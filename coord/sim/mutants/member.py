@@ -1,5 +1,6 @@
 """Patches that disable safeguards of a member: its lease, its terms and its witness."""
 
+import itertools
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -144,7 +145,7 @@ def sequences_repeat(patches: Patches) -> None:
     def send_heartbeat(
         original: Callable[..., Any], self: LeaseTracker, *args: Any, **kwargs: Any
     ) -> Any:
-        self._sequence = 0
+        self._sequences = itertools.count(1)
         return original(self, *args, **kwargs)
 
     patches.wrap(LeaseTracker, "_send_heartbeat", send_heartbeat)

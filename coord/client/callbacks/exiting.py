@@ -1,0 +1,102 @@
+"""Closes the sessions of a process that the SDK ends, so that successors need not wait for leases.
+
+Close says that all work has stopped, and Python cannot stop a thread. So the process replaces
+itself with a new interpreter: the kernel ends all other threads before that starts. It waits until
+the killed children are gone, sends Close, and exits. A helper process would not do, because systemd
+and container runtimes kill it with the main one. If any step fails, the leases run out.
+"""
+
+import os
+import pickle
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Protocol
+from weakref import WeakValueDictionary
+
+from coord.api.v1 import member_pb2
+from coord.client.callbacks.processes import Process
+from coord.client.transport.blocking import BlockingCaller
+from coord.system import sleep
+
+TIMEOUT_S = 3.0
+"""The longest delay of the exit, and so of the program's restart."""
+NEXT_NODE_S = 0.25
+POLL_S = 0.005
+CLOSING_MAX = 64
+"""Sessions that are being closed at one time."""
+INTERPRETER = "/proc/self/exe"
+PROGRAM = """
+import _thread, os, sys, time
+try:
+    _thread.start_new_thread(lambda: (time.sleep({timeout_s}), os._exit({status})), ())
+    os.closerange(3, {descriptor})
+    os.closerange({descriptor} + 1, 65536)
+    sys.path[:] = sys.argv[1:]
+    from coord.client.callbacks.processes import Process, descendants, kill_trees
+    # The work may have started further children while the first ones were killed.
+    killed = {killed} | kill_trees(descendants([os.getpid()]))
+    from coord.client.callbacks.exiting import close_sessions
+    close_sessions({descriptor}, killed)
+finally:
+    os._exit({status})
+"""
+
+
+class SessionOwner(Protocol):
+    def session_to_close(self) -> tuple[bytes, BlockingCaller] | None:
+        """For any thread."""
+
+
+owners: WeakValueDictionary[int, SessionOwner] = WeakValueDictionary()
+"""The members of this process, by their ids."""
+
+
+def replace_process(status: int, kill_children: Callable[[], set[Process]]) -> None:
+    """Returns or raises if there is nothing to close, or no way to do it."""
+    # Otherwise, as in uWSGI or a frozen program, the application itself would start again.
+    if hasattr(sys, "frozen") or not Path(INTERPRETER).readlink().name.startswith("python"):
+        return
+    members = filter(None, (reference() for reference in owners.valuerefs()))
+    if not (sessions := [one for member in members if (one := member.session_to_close())]):
+        return
+    descriptor = os.memfd_create("coord", 0)  # Unlike arguments, it is hidden from other users.
+    os.pwrite(descriptor, pickle.dumps(sessions), 0)
+    paths = [*map(str, sys.path), str(Path(__file__).parents[3])]
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # Keeps the exit status.
+    program = PROGRAM.format(
+        timeout_s=TIMEOUT_S, status=status, descriptor=descriptor, killed=kill_children()
+    )
+    # -S leaves out what tracers and debuggers add to every interpreter.
+    os.execv(INTERPRETER, [sys.executable, "-S", "-P", "-c", program, *paths])
+
+
+def close_sessions(descriptor: int, killed: set[Process]) -> None:
+    """Runs in the new interpreter, which exits after TIMEOUT_S wherever this is."""
+    with open(descriptor, "rb") as file:
+        sessions = pickle.load(file)
+    while any(child.is_running() for child in killed):
+        sleep(POLL_S)
+    with ThreadPoolExecutor(CLOSING_MAX) as pool:
+        for session, caller in sessions:
+            pool.submit(_close, session, caller)
+
+
+def _close(session: bytes, caller: BlockingCaller) -> None:
+    request = member_pb2.HeartbeatRequest(close=member_pb2.Close(session_id=session))
+    closed = threading.Event()
+
+    def attempt(endpoint: str) -> None:
+        if caller.call(endpoint, request, TIMEOUT_S) is not None:
+            closed.set()
+
+    attempts = [threading.Thread(target=attempt, args=(one,)) for one in caller.endpoints]
+    for thread in attempts:
+        if not closed.is_set():
+            thread.start()
+            thread.join(NEXT_NODE_S)
+    while not closed.is_set() and any(thread.is_alive() for thread in attempts):
+        sleep(POLL_S)
