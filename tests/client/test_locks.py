@@ -46,6 +46,10 @@ lease = "2s"
 slots = 3
 
 [[group]]
+name = "doomed"
+release_timeout = "100ms"
+
+[[group]]
 name = "hasty"
 release_timeout = "100ms"
 
@@ -552,3 +556,18 @@ def test_a_program_that_ends_with_the_thread_of_its_block_releases_the_lock(prog
             threading.Thread(target=threading.main_thread().join).start()
     """).finish()
     assert use(timeout_ms=30_000)
+
+
+def test_a_thread_of_the_block_that_ignores_its_removal_ends_the_process(programs):
+    holder = programs.script("""
+        import threading, time, coord.sync
+
+        with coord.sync.lock("doomed") as grant:
+            threading.Thread(target=time.sleep, args=[99], name="export").start()
+            print("in")
+            grant.stop.wait()
+        time.sleep(99)
+    """)
+    holder.expect("in\n")
+    programs.start(COORDCTL, "member", "remove", "doomed", sessions("doomed")[0].member)
+    assert "waits for the thread export" in holder.finish(70)
