@@ -15,6 +15,8 @@ from unittest import mock
 import pytest
 
 import coord.testing
+from coord.client.callbacks.spawned import warn_once
+from coord.logqueue import sdk_queue
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:to stop the work")
@@ -36,6 +38,11 @@ def process(stack):
     stack.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
 """
 VERSIONED = HELPER + "__version__ = '1.0'"
+OWN_VERSION = HELPER + "from shop import __version__"
+LAZY_VERSION = f"""{HELPER}
+def __getattr__(name):
+    raise ImportError("no metadata") if name == "__version__" else AttributeError(name)
+"""
 
 
 def helpers(file):
@@ -127,6 +134,20 @@ async def test_objects_and_the_functions_that_others_wrap_are_left_alone():
             assert not method.__globals__["__name__"].startswith("coord")
 
 
+@pytest.mark.parametrize(
+    "missing", ["", "subprocess.Popen._execute_child", "concurrent.futures.process._WorkItem"]
+)
+async def test_a_python_that_lacks_a_wrapped_function_is_reported(missing, monkeypatch, caplog):
+    warn_once.cache_clear()
+    if missing:
+        monkeypatch.delattr(missing)
+    for _ in range(2):
+        async with promoted(OWN["task"]) as (member, task):
+            await member.demote()
+            assert task.cancelled()
+    assert caplog.text.count("coord cannot track") == bool(missing)
+
+
 def record(folder, *names):
     return {f"{folder}/a_{names[0]}-1.dist-info/RECORD": "".join(f"{n}.py,,\n" for n in names)}
 
@@ -141,6 +162,12 @@ LAYOUTS = {
     "same distribution": (True, SITE, SITE, "aid", record(SITE, "shop", "aid")),
     "same target": (True, "deps", "deps", "aid", record("deps", "shop", "aid")),
     "about vendors": (True, "app", "app", "aid.vendor.sync", {}),
+    "own version": (True, "app", "common", "aid", {"common/aid.py": OWN_VERSION}),
+    "vendor's client": (True, "app", "app", "aid.vendor.x", {"app/aid/vendor/x.py": OWN_VERSION}),
+    "version that raises": (True, "app", "x", "aid", {"x/aid.py": LAZY_VERSION}),
+    "deleted directory": (False, "app", "deps", "aid", {}),
+    "zipapp": (False, "app.zip", "app.zip", "aid", record("app.zip", "aid")),
+    "target with the work": (False, "x", "x", "aid", record("x", "shop") | record("x", "aid")),
     "installed": (False, SITE, SITE, "aid", record(SITE, "shop")),
     "target": (False, "app", "app/x", "aid", record("app/x", "aid")),
     "target beside the work": (False, "app", "app", "aid", record("app", "aid")),
@@ -154,21 +181,28 @@ LAYOUTS = {
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-async def test_only_the_applications_task_is_cancelled(layout, tmp_path, monkeypatch):
+async def test_only_the_applications_task_is_cancelled(layout, tmp_path, monkeypatch, caplog):
     is_own, home, root, name, more = LAYOUTS[layout]
-    files = {f"{home}/shop.py": "", f"{root}/{name.replace('.', '/')}.py": HELPER, **more}
-    for path, text in files.items():
+    helper = f"{root}/{name.replace('.', '/')}.py"
+    for path, text in {f"{home}/shop.py": "__version__ = '7'", helper: HELPER, **more}.items():
         file = tmp_path / path.replace(".zip", "")
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
     if root.endswith(".zip"):
         shutil.make_archive(tmp_path / root[:-4], "zip", tmp_path / root[:-4])
     monkeypatch.setattr(sys, "path", [str(tmp_path / home), str(tmp_path / root), *sys.path])
+    if layout == "deleted directory":
+        (tmp_path / "current").mkdir()
+        monkeypatch.chdir(tmp_path / "current")
+        (tmp_path / "current").rmdir()
     try:
         importlib.import_module("shop")
-        async with promoted(importlib.import_module(name).task, "shop") as (member, task):
-            await member.demote()
-            assert task.cancelled() == is_own
+        for _ in range(2):
+            async with promoted(importlib.import_module(name).task, "shop") as (member, task):
+                await member.demote()
+                assert task.cancelled() == is_own
+        sdk_queue.flush()
+        assert caplog.text.count(f"{helper} for a library") == (not is_own and root != SITE)
     finally:
         for module in [one for one in sys.modules if one.split(".")[0] in ("shop", "aid")]:
             del sys.modules[module]

@@ -44,7 +44,6 @@ class Call:
     def __init__(self, name: str, on_done: Callable[["Call"], None]) -> None:
         self.name = name
         self.loop = asyncio.get_running_loop()
-        self.thread = threading.get_ident()
         self.done = False
         self.failure = ""
         """The exception that ended the call, unless it was the requested cancellation."""
@@ -57,29 +56,27 @@ class Call:
         """When it last called `Member.still_working`, by `Clock.engine_s`."""
         self._on_done = on_done
         self._calling = False
-        self._task: asyncio.Task[BaseException | None] | None = None
+        self.task: asyncio.Task[BaseException | None] | None = None
 
     @property
     def executing(self) -> bool:
         """Whether the event loop is inside this call at this instant. For other threads."""
-        coroutine = self._task and self._task.get_coro()
+        coroutine = self.task and self.task.get_coro()
         return self._calling or getattr(coroutine, "cr_running", False)
-
-    @property
-    def task(self) -> "asyncio.Task[BaseException | None] | None":
-        return self._task
 
     def start(self, function: Callable[..., object], *args: object) -> None:
         token = current_call.set(self)
         self._calling = True
         try:
             result = function(*args)
-            if inspect.isgenerator(result) or inspect.isasyncgen(result):
-                _reject_generator(result)
             if inspect.isawaitable(result):
-                self._task = self.loop.create_task(_await_result(result), name=self.name)
-                self._task.add_done_callback(self._task_done)
+                self.task = self.loop.create_task(_await_result(result), name=self.name)
+                self.task.add_done_callback(self._task_done)
                 return
+            if inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise TypeError(
+                    "it returned a generator, so its body did not run: remove the `yield`"
+                )
         except BaseException as error:
             self._record_failure(error)
         finally:
@@ -89,17 +86,17 @@ class Call:
 
     def cancel(self, *, again: bool = False) -> None:
         """Cancels the task after its first step. Only `again` interrupts its cleanup."""
-        if self._task is not None and not self.done and (again or not self.cancel_requested):
+        if self.task is not None and not self.done and (again or not self.cancel_requested):
             if self.spawned is not None:
                 self.spawned.prepare_stop()
             self.cancel_requested = True
-            self.loop.call_soon(self._task.cancel)
+            self.loop.call_soon(self.task.cancel)
 
     async def wait(self, timeout_ms: int | None = None) -> None:
         """Waits until the call has ended, at most for the timeout."""
-        if self._task is not None and not self.done:
+        if self.task is not None and not self.done:
             timeout_s = None if timeout_ms is None else timeout_ms / 1000
-            await asyncio.wait({self._task}, timeout=timeout_s)
+            await asyncio.wait({self.task}, timeout=timeout_s)
 
     def _task_done(self, task: "asyncio.Task[BaseException | None]") -> None:
         try:
@@ -146,11 +143,6 @@ async def _await_result(pending: Awaitable[object]) -> BaseException | None:
     except (SystemExit, KeyboardInterrupt) as error:
         return error
     return None
-
-
-def _reject_generator(result: object) -> None:
-    if not inspect.isawaitable(result):
-        raise TypeError("it returned a generator, so its body did not run: remove the `yield`")
 
 
 def _raise(error: BaseException) -> None:

@@ -31,6 +31,7 @@ INTERMEDIARY = re.compile(
 _passes_on = lru_cache(1024)(INTERMEDIARY.match)
 SUSPENDS = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 HOLDERS = ("_self_wrapper", "_partialmethod", "__partialmethod__")  # Of wrapt and functools.
+RUNTIME = sys.stdlib_module_names | {"coord"}
 VENDORED = r"(_?vendor(?:ed)?|third[_-]?party)"
 
 
@@ -109,23 +110,25 @@ def top_level_package(module: str) -> str:
     return module.partition(".")[0]
 
 
+def is_usual_library(module: str, file: str) -> bool:
+    return top_level_package(module) in RUNTIME or bool(re.search("(site|dist)-packages", file))
+
+
 @lru_cache(4096)
 def is_library(module: str, file: str, application: str) -> bool:
     """`application` is the top-level package of the work."""
     package = top_level_package(module)
-    if package == "coord" or package in sys.stdlib_module_names:
+    if package in RUNTIME:
         return True
     copy = re.match(rf"(?:.*\.)?{VENDORED}\.\w+", module)  # A shop has vendors too.
-    if copy and (
-        copy[1].endswith(("_vendor", "ed")) or hasattr(sys.modules.get(copy[0]), "__version__")
-    ):
+    if copy and (copy[1].endswith(("_vendor", "ed")) or _has_own_version(copy[0], application)):
         return True
     if package in (application, "__main__"):
         return False
     root = _root(package, file)
     if root == _root(application) and package in _installed_with(application, root):
         return False
-    if re.search("(site|dist)-packages", file) or _installed_with(package, root):
+    if is_usual_library(module, file) or _installed_with(package, root):
         return True
     project = root.parent if root.name == "src" else root
     return not any(
@@ -134,15 +137,24 @@ def is_library(module: str, file: str, application: str) -> bool:
         bool(re.fullmatch(f"{VENDORED}|deps", root.name))
         or any(map(isfile, [root, *root.parents]))  # A zip file.
         or any(isfile(project / name) for name in ("pyproject.toml", "setup.py"))
-        or hasattr(sys.modules.get(package), "__version__")
+        or _has_own_version(package, application)
     )
+
+
+def _has_own_version(module: str, application: str) -> bool:
+    """A module may import the application's version, and its `__getattr__` may warn or raise."""
+    version = partial(inspect.getattr_static, attr="__version__", default=None)
+    return version(sys.modules.get(module)) not in (None, version(sys.modules.get(application)))
 
 
 def _root(package: str, file: str = "") -> Path:
     """The directory from which the package was imported, or else the current one."""
     module = sys.modules.get(package)
     paths = [*getattr(module, "__path__", ()), getattr(module, "__file__", None) or file]
-    return Path(realpath(Path(paths[0]).parent))
+    try:
+        return Path(realpath(Path(paths[0]).parent))
+    except OSError:  # The current directory has been deleted.
+        return Path()
 
 
 @lru_cache(1024)

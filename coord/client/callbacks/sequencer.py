@@ -63,8 +63,6 @@ class Callbacks:
         self._at_risk: dict[int, Call] = {}
         self._notifying: dict[str, Callable[[], None] | None] = {}
         """The notifications that are running, each with the next one of its name."""
-        self._draining: dict[Activity, None] = {}
-        """Those whose calls have ended, but not everything that they started."""
         self._closed = False
 
     @property
@@ -74,11 +72,8 @@ class Callbacks:
         call = current_call.get()
         if call is None or call in self._calls:
             return call
-        if call.spawned is None or not call.spawned.running():
-            return None
-        return (
-            call if any(call.spawned in one.spawned for one in self._activities.values()) else None
-        )
+        held = (spawned for activity in self._activities.values() for spawned in activity.spawned)
+        return call if call.spawned and call.spawned.running() and call.spawned in held else None
 
     def is_starting(self, slot: int) -> bool:
         """Whether the current code belongs to the slot's on_promote or work."""
@@ -120,7 +115,7 @@ class Callbacks:
                 return
             log.warning("%s is still running and is cancelled", previous.name)
             previous.cancel()
-        call = self._at_risk[grant.slot] = self._new_call(f"on_at_risk for {grant}", _ignore)
+        call = self._at_risk[grant.slot] = self._new_call(f"on_at_risk for {grant}", lambda _: None)
         call.start(self._on_at_risk, grant)
         self._warn_if_slow(call)
 
@@ -218,21 +213,12 @@ class Callbacks:
         self._release_if_stopped(activity)
 
     def _release_if_stopped(self, activity: Activity) -> None:
+        if self._closed:
+            return
         if any(spawned.running() for spawned in activity.spawned):
-            if not self._draining:
-                asyncio.get_running_loop().call_later(POLL_MS / 1000, self._poll)
-            self._draining[activity] = None
+            loop = asyncio.get_running_loop()
+            loop.call_later(POLL_MS / 1000, self._release_if_stopped, activity)
             return
         del self._activities[activity.grant.slot]
         self._overdue.stopped(activity)
         self._on_stopped(activity.grant)
-
-    def _poll(self) -> None:
-        draining, self._draining = self._draining, {}
-        if not self._closed:
-            for activity in draining:
-                self._release_if_stopped(activity)
-
-
-def _ignore(call: Call) -> None:
-    pass

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 from coord.client.callbacks import origins
@@ -11,6 +12,7 @@ from coord.client.callbacks.processes import Process, descendants
 from coord.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
+warn_once = lru_cache(1024)(log.warning)
 
 PRUNE_ABOVE = 64
 LINES_MAX = 20
@@ -20,6 +22,10 @@ POLL_MS = 10
 REMEDY = (
     "If it must outlive the term, start it with contextvars.Context().run(function, *args), "
     "or pass track_work=False"
+)
+GUESSED = (
+    "coord takes %s for a library, so a release does not wait for the tasks, threads and processes "
+    "that it starts. If they do your work, stop them before the work or the lock's block ends"
 )
 
 
@@ -61,6 +67,8 @@ class Spawned:
                 return item.origin  # As in `gather(create_subprocess_exec(...))`.
             if not origins.is_library(module, file, self.package):
                 return f"{file}:{frame.f_lineno}"
+            if functions and self.is_work and not origins.is_usual_library(module, file):
+                warn_once(GUESSED, file)  # It may be a second project of the same authors.
         return ""
 
     def add(self, started: Any, item: Item) -> None:

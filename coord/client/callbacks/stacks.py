@@ -37,7 +37,12 @@ def _places(call: Call) -> Iterator[str]:
 
 def _task_stack(task: "asyncio.Task[Any]") -> str:
     """Empty if it has only the SDK's frames, as when it waits for work in a thread."""
-    return _format(_awaiting_frames(task.get_coro()))
+    frames = []
+    awaitable: object = task.get_coro()  # `Task.get_stack` returns only the outermost frame.
+    while frame := getattr(awaitable, "cr_frame", None) or getattr(awaitable, "gi_frame", None):
+        frames.append(frame)
+        awaitable = getattr(awaitable, "cr_await", None) or getattr(awaitable, "gi_yieldfrom", None)
+    return _format(frames)
 
 
 def _format(frames: Iterable[FrameType]) -> str:
@@ -49,10 +54,3 @@ def _format(frames: Iterable[FrameType]) -> str:
     ]
     summary = traceback.StackSummary.extract(iter(shown[-FRAMES_MAX:]))
     return "".join(summary.format()).rstrip()
-
-
-def _awaiting_frames(awaitable: object) -> Iterator[FrameType]:
-    """`Task.get_stack` returns only the outermost frame of a coroutine that waits."""
-    while frame := getattr(awaitable, "cr_frame", None) or getattr(awaitable, "gi_frame", None):
-        yield frame
-        awaitable = getattr(awaitable, "cr_await", None) or getattr(awaitable, "gi_yieldfrom", None)

@@ -19,38 +19,48 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from coord.client.callbacks import origins, processes
-from coord.client.callbacks.spawned import Item
+from coord.client.callbacks.spawned import Item, warn_once
 from coord.client.locks.scope import Owner, current_owners, inherit, running_for_all
 
 _owners: WeakKeyDictionary[object, list[Owner]] = WeakKeyDictionary()
 """For the threads and jobs that are about to run."""
 _CLASSES = [one for one in object.__subclasses__() if one.__name__ in ("Thread", "Popen")]
 """The originals, even if a test has replaced them with mocks."""
+START_THREAD = "_start_joinable_thread" if sys.version_info >= (3, 13) else "_start_new_thread"
+UNTRACKED = (
+    "coord cannot track %s here, because it cannot wrap %s, so a release does not wait for them. "
+    "Use a version that coord supports, or stop them yourself and pass track_work=False"
+)
 
 
 def install(loop: asyncio.AbstractEventLoop | None) -> None:
-    _wrap(threading, "_start_new_thread", _start_thread)
-    _wrap(threading, "_start_joinable_thread", _start_thread)  # From Python 3.13.
-    for original in _CLASSES:
-        _wrap(original, "_bootstrap_inner", _run)
-        _wrap(original, "_execute_child", _start_process)
-    _wrap(thread._WorkItem, "run", _run)
-    _wrap(thread._WorkItem, "__init__", _submit)
-    _wrap(process._WorkItem, "__init__", _submit)
+    thread_job, process_job = (getattr(pool, "_WorkItem", None) for pool in (thread, process))
+    _track("threads", [threading], START_THREAD, _start_thread)
+    _track("the children of threads", _CLASSES, "_bootstrap_inner", _run)
+    _track("jobs in threads", [thread_job], "__init__", _submit)
+    _track("the children of jobs", [thread_job], "run", _run)
+    _track("jobs in processes", [process_job], "__init__", _submit)
+    _track("subprocesses", _CLASSES, "_execute_child", _start_process)
     _wrap(BaseProcess, "start", _start_process)
     _wrap(asyncio.subprocess.Process, "__init__", _start_process)  # uvloop does not use Popen.
-    _wrap(type(loop), "create_task", _create_task)
-    _wrap(loop, "create_task", _create_task)  # Only if another tool has replaced it there.
+    if loop is not None:  # The object changes only if another tool has replaced the method there.
+        _track("tasks", [type(loop), loop], "create_task", _create_task)
     if "anyio" in sys.modules:
+        backends = []
         with suppress(ImportError, AttributeError):
-            backend = import_module("anyio._backends._asyncio").AsyncIOBackend
-            _wrap(backend, "run_sync_in_worker_thread", _run_in_anyio_thread)
+            backends.append(import_module("anyio._backends._asyncio").AsyncIOBackend)
+        _track("anyio's threads", backends, "run_sync_in_worker_thread", _run_in_anyio_thread)
 
 
-def _wrap(owner: Any, name: str, wrapper: Callable[..., object]) -> None:
+def _track(what: str, owners: list[Any], name: str, wrapper: Callable[..., object]) -> None:
+    if not [owner for owner in owners if _wrap(owner, name, wrapper)]:
+        warn_once(UNTRACKED, what, name)
+
+
+def _wrap(owner: Any, name: str, wrapper: Callable[..., object]) -> bool:
     original = getattr(owner, name, None)
     if original is None or getattr(original, "_coord_wrapper", None) is wrapper:
-        return
+        return original is not None
     inherited = isinstance(owner, type) and name not in vars(owner)
 
     @wraps(original)
@@ -63,6 +73,8 @@ def _wrap(owner: Any, name: str, wrapper: Callable[..., object]) -> None:
     is_static = wrapper is _run_in_anyio_thread
     with suppress(AttributeError, TypeError):  # A loop that is written in C.
         setattr(owner, name, staticmethod(replacement) if is_static else replacement)
+        return True
+    return False
 
 
 def _start_thread(start: Any, /, *args: Any, **keywords: Any) -> object:
@@ -95,9 +107,8 @@ def _submit(init: Any, job: object, future: Future[Any], function: Any, /, *args
 
 
 def _add_job(function: object, future: Future[Any]) -> list[Owner]:
-    if not (
-        owners := {one: spawned for one, spawned in current_owners() if spawned.accepts_jobs()}
-    ):
+    owners = {one: spawned for one, spawned in current_owners() if spawned.accepts_jobs()}
+    if not owners:
         return []
     function = origins.argument("asyncio.base_events", "func") or function  # Without wrappers.
     if function is socket.getaddrinfo or function is socket.getnameinfo:
