@@ -55,6 +55,8 @@ log = logging.getLogger("coord.node")
 REPORT_EVERY_S = 1.0
 REPORT_GAP_S = 0.1
 """The minimum interval between node reports, for those that are sent early."""
+CALM_REPORTS = 4
+"""A busy leader stays so for this many reports, in which the members that have waited can renew."""
 QUORUM_CHECK_S = 0.25
 NOT_STARTED = EngineStatus(
     role=RaftRole.FOLLOWER,
@@ -151,6 +153,7 @@ class Coordinator:
         self.waiting_for: tuple[NodeName, ...] = ()
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
         self._quorum_seen_s: float | None = None
+        self._calm_reports = CALM_REPORTS
         self._started = False
 
     # ---- input from peers ----
@@ -336,7 +339,9 @@ class Coordinator:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
         report.node = self.name
         busy = [one.busy_with_members for one in self.nodes()]
-        self._replica.leader.busy = report.busy_with_members or 2 * sum(busy) > len(busy)
+        is_busy = report.busy_with_members or 2 * sum(busy) > len(busy)
+        self._calm_reports = 0 if is_busy else self._calm_reports + 1
+        self._replica.leader.busy = self._calm_reports < CALM_REPORTS
         report.snapshot_problem = self._replica.snapshot_problem
         report.streams = len(self._waiters.streams)
         self.state_check.add_to_report(report)

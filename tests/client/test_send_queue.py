@@ -173,7 +173,7 @@ def test_members_that_were_too_late_wait_for_the_end_of_the_overload(world):
     world.per_second = 70
     world.run(20)
     with_lease = sum(member.tracker.authority.until_ms > world.now for member in world.members)
-    assert with_lease == world.primaries < 100
+    assert with_lease < 60
 
 
 def test_members_try_again_once_no_primary_is_left_to_learn_of_the_overloads_end(world):

@@ -16,7 +16,7 @@ from tools.bench.report import print_progress
 FIRST_MEMBERS = 100
 TOLERANCE = 8
 """By how many points the load may be above its target."""
-STEPS_MAX = 9
+STEPS_MAX = 20
 MEASURE_S = 3
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
@@ -51,7 +51,7 @@ async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int
         not_above = used <= percent + TOLERANCE or members.count <= FIRST_MEMBERS
         if members.lost > lost or (used >= percent and (not_above or step >= STEPS_MAX)):
             break
-        growth = min(2, 0.8 * ((percent + TOLERANCE / 2) / max(used, 1) - 1))
+        growth = min(2, 0.8 * ((percent + TOLERANCE / 4) / max(used, 1) - 1))
         # A join costs as much as 30 heartbeats, and must not itself cause an overload.
         await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
     return used

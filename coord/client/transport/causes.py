@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Mapping
 from enum import Enum
+from functools import lru_cache
 
 PROXY_VARIABLE = "grpc_proxy"
 IGNORED_PROXY_VARIABLES = ("https_proxy", "http_proxy")
@@ -30,6 +31,7 @@ class ConnectFailure(Enum):
     HANDSHAKE = r"ssl_error|tsi_|(ssl|tls) handshake"
     TLS_SETUP = r"failed to create secur|empty address list"
 
+    @lru_cache(maxsize=64)  # noqa: B019 - A node's failure gives all members the same details.
     def matches(self, details: str) -> bool:
         return re.search(self.value, details, re.IGNORECASE) is not None
 

@@ -16,7 +16,7 @@ from coord.api.v1 import discovery_pb2, types_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.transport.binding import Answer
 from coord.client.transport.blocking import BlockingCaller
-from coord.client.transport.causes import connection_cause
+from coord.client.transport.causes import connection_cause, was_never_sent
 from coord.client.transport.channel import (
     CONNECT_TIMEOUT_S,
     MEMBER_OPTIONS,
@@ -215,6 +215,10 @@ class ChannelPool:
         """Keeps `channel` open for a stream until `release`, even if it is replaced meanwhile."""
         self._streams.append(channel)
 
+    def cleanup_delay_s(self) -> float:
+        """In a process with many members, for what a node's failure has left behind."""
+        return CLOSE_SPREAD_S * (0.25 + self._rng.fraction())
+
     def release(self, channel: grpc.aio.Channel) -> None:
         self._streams.remove(channel)
         self._close_if_unused(channel)
@@ -250,14 +254,17 @@ class ChannelPool:
         if is_foreign_error(error):
             return self._note_foreign(endpoint)
         if isinstance(error, Unavailable | Unauthenticated):
-            self._reload_now.set()
             self._test_now.set()
+        details = rpc_error.details() or ""
+        cause = connection_cause(details)
+        # Other credentials do not help a connection that was working.
+        if isinstance(error, Unauthenticated) or cause or was_never_sent(details):
+            self._reload_now.set()
         # Behind a single address, only a new connection can lead to another node.
         single = len(self.endpoints) == 1 and self.is_connected(endpoint)
         if single and isinstance(error, Unavailable | OutcomeUnknown):
             self.discard(endpoint, self._channels[endpoint])
         if isinstance(error, Unavailable):
-            cause = connection_cause(rpc_error.details() or "")
             if cause and self._logged_causes.get(endpoint) != cause:
                 self._logged_causes[endpoint] = cause
                 log.warning("cannot connect to %s: %s", endpoint, error)
@@ -333,7 +340,7 @@ class ChannelPool:
         async def close() -> None:
             is_idle = channel.get_state() is grpc.ChannelConnectivity.IDLE
             if is_idle and LoadMeter.of_members().crowded:
-                await asyncio.sleep(CLOSE_SPREAD_S * self._rng.fraction())
+                await asyncio.sleep(self.cleanup_delay_s())
             await channel.close(UNUSED_CHANNEL_S)
             self._retired.discard(channel)
             self._known_certificates.pop(channel, None)

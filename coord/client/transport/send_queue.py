@@ -30,7 +30,7 @@ UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""
 ANSWER_MAX_LEASES: Final = 1 / 7
 """Up to this, the time for an answer may be due to the network or the disks. So as many members may
-wait as it takes for each to renew within two thirds of its lease."""
+wait as it takes for each to renew within half of its lease."""
 POLL_S: Final = 0.05
 DRAIN_SHARE: Final = 0.07
 """After an overload, this share of the members may send at each poll, whatever is unanswered."""
@@ -78,7 +78,6 @@ class _Waiting:
     primaries: list[tuple[float, int, Sender]] = field(default_factory=list)
     """A heap of (order, ticket, sender). Entries with an old ticket are skipped."""
     others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
-    since_s: float = 0
     dropped_s: float = -inf
     """When a primary was last found to be too late, or that overload was last seen."""
     is_short: bool = False
@@ -99,13 +98,13 @@ class _Waiting:
 
     def add_primary(self, sender: Sender, now_s: float) -> None:
         """By deadline alone, all primaries would run short together, and stopping the first would
-        take the time that the rest need. So the longer the queue lasts, the more their rank counts.
+        take the time that the rest need. So their rank counts too, and more once one was too late.
         """
-        if not self.primaries and now_s > self.dropped_s + SHORT_S:
-            self.since_s = now_s
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
-        rank += rank > 1 - PREFERRED_SHARE and now_s < self.dropped_s + SHORT_S
-        lead_s = rank * min(now_s - self.since_s, sender.lease_s / 4)
+        if now_s < self.dropped_s + SHORT_S:
+            lead_s = (rank + (rank > 1 - PREFERRED_SHARE)) * sender.lease_s / 4
+        else:
+            lead_s = rank * sender.lease_s / 10
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
     def check_time(self, now_s: float, *, limited: bool) -> None:
@@ -226,7 +225,7 @@ class SendQueue:
             node.answer_s += (now_s - sent_s - node.answer_s) / node.members
             node.answered_up_to_s = max(node.answered_up_to_s, sent_s)
             leases = (now_s - sent_s) / sender.lease_s
-            node.share = max(UNANSWERED_SHARE, 1.5 * leases if leases <= ANSWER_MAX_LEASES else 0)
+            node.share = max(UNANSWERED_SHARE, 2 * leases if leases <= ANSWER_MAX_LEASES else 0)
             self._give_turns(node)
 
     def stream_failed(self) -> None:
@@ -285,6 +284,19 @@ class SendQueue:
         )
         return min(times, default=(inf, ""))
 
+    def _least_used(self, endpoints: Iterable[str]) -> str:
+        """Of those that answer promptly, or did so when they last had members. Otherwise a few
+        faults would gather all members on one node."""
+        now_s = self._loop.time()
+        counts = (
+            (node.members, name)
+            for name in endpoints
+            if (node := self._nodes[name]).answer_s < SILENT_S
+            and not self._is_silent(node, now_s)
+            and (node.heard_s > now_s - SILENT_S or not node.members)
+        )
+        return min(counts, default=(0, ""))[1]
+
     def _is_limited(self, node: _Node) -> bool:
         if self._loop.time() < self._unlimited_until_s:
             return False
@@ -338,10 +350,11 @@ class SendQueue:
     def _leave(self, senders: list[Sender], slow_s: float) -> None:
         """Moves them to a node that answers in half of that time."""
         for sender in sorted(senders, key=lambda sender: sender.deadline_s):
-            answer_s, endpoint = self._fastest(sender.spares())
+            spares = list(sender.spares())
+            answer_s, endpoint = self._fastest(spares)
             if 2 * answer_s < slow_s:
                 self.remove(sender)
-                sender.move(endpoint)
+                sender.move(self._least_used(spares) or endpoint)
             elif sender.ticket and slow_s == inf and not self.all_silent:
                 self._give_turn(sender)  # It then searches for a path as usual.
 

@@ -171,6 +171,9 @@ class GrpcStream:
                 self._load.handled_s += self._pool.clock.engine_s() - started_s
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
+            if self._load.crowded:
+                # Freeing the calls of a failed node would delay the heartbeats that replace them.
+                asyncio.get_running_loop().call_later(self._pool.cleanup_delay_s(), call.cancel)
         except Unavailable as foreign:
             error = foreign
         except asyncio.CancelledError:

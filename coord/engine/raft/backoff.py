@@ -64,6 +64,10 @@ class Backoff:
             if reports >= OVERLOAD_REPORTS:
                 self._overloaded_until_s = self._clock.engine_s() + OVERLOAD_REPORTS
 
+    @property
+    def peer_is_overloaded(self) -> bool:
+        return self._clock.engine_s() < self._overloaded_until_s
+
     def limit_for_lease(self, lease_ms: int | None) -> None:
         """Limits the backoff so that a lease of this length outlasts the failover from a leader
         that dies silently. A third of the lease may have passed since the last heartbeat, and three
@@ -90,7 +94,7 @@ class Backoff:
             stalled_s = gap_s - self._tick_s
             self._stalls.append(_Span(now_s, stalled_s))
             self._add_delay(now_s, gap_s)
-        if now_s < self._overloaded_until_s:
+        if self.peer_is_overloaded:
             self.extra_s = self._limit_s
         elif self._delays or self.extra_s:
             self._update(now_s)

@@ -111,6 +111,11 @@ class Outbox:
         self._checks_until_waiting = 0
         """0: the client expects no Waiting."""
         self._send_waiting = False
+        self.owes_reply = False
+        """Nothing has been written since the last heartbeat arrived."""
+        self._send_empty = False
+        """A later heartbeat through another node has replaced that one. Without any reply, the
+        member would take this stream for dead, and replace its connection."""
         self._sent_receipt = b""
         self._sent_nodes: types_pb2.NodeList | None = None
         self.overflowed = False
@@ -132,7 +137,9 @@ class Outbox:
                 self._acks[session] = sequence
                 if newest == sequence:
                     del unacked[session]
-        if self._acks:
+            elif newest >= 0 and self.owes_reply:
+                self._send_empty = True
+        if self._acks or self._send_empty:
             self._write_queue.add(self._wake)
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
@@ -281,8 +288,11 @@ class Outbox:
         elif self._send_waiting:
             self._send_waiting = False
             response = Response(waiting=member_pb2.Waiting())
+        elif self._send_empty:
+            response = Response()
         else:
             return None
+        self.owes_reply = self._send_empty = False
         response.header.CopyFrom(self._headers.now())
         if self._sent_receipt is not self._headers.receipt:
             response.header.receipt = self._sent_receipt = self._headers.receipt

@@ -347,6 +347,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             # A hedged heartbeat can arrive after the next one, and only the higher is committed.
             unacked[session] = max(sequence, unacked.get(session, 0))
         if beats:
+            outbox.owes_reply = True
             self._acks.sample(session, sequence)
 
     def _attach(self, session: SessionId, outbox: Outbox, mark: int) -> None:

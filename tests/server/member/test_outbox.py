@@ -67,6 +67,15 @@ async def test_acknowledgements_go_first(node: Any, outbox: Outbox) -> None:
     assert kinds(outbox) == ["acks", "roles"]
 
 
+async def test_a_heartbeat_that_a_later_one_has_replaced_gets_one_empty_reply(node, outbox):
+    session = member(node, "m1")
+    outbox.unacked[session.id], outbox.owes_reply = 1, True
+    outbox.acked([(session.id, 2)])
+    assert outbox.take().WhichOneof("kind") is None
+    outbox.acked([(session.id, 3)])
+    assert outbox.take() is None
+
+
 async def test_a_heartbeat_is_acknowledged_only_by_the_node_that_received_it(
     node: Any, outbox: Outbox
 ) -> None:
