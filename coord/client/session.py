@@ -36,7 +36,7 @@ from heapq import heappop, heappush
 from math import inf
 from typing import TypeAlias
 
-from coord.client.cadence import heartbeat_wait_ms
+from coord.client.cadence import heartbeat_wait_ms, overload_wait_ms
 from coord.client.failsafe.tracker import (
     FailsafeAction,
     FailsafeListener,
@@ -695,6 +695,8 @@ class LeaseTracker:
             wait_ms = self._pace.primary_interval_ms(self.session or b"", usable_ms)
         else:
             wait_ms = self.lease_ms * (3 if self._pace.takes_turns else 4) // 6
+        if self.wall_offset_ms is not None:
+            wait_ms = overload_wait_ms(int(since) + self.wall_offset_ms, wait_ms, self.lease_ms)
         return max(self._heartbeat_at, self._pace.rests_until, since + wait_ms)
 
     def _stop_margin_ms(self) -> int:

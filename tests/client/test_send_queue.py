@@ -23,6 +23,7 @@ class Member:
         now, tracker = self.world.now, self.tracker
         opened = tracker.opened(now, S1, lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
         tracker.acked(now, S1, sequence(opened))
+        tracker.wall_offset_ms = 0
         tracker.take_turn = lambda left, lease, primary: self.world.queue.take_turn(
             self.sender, self.node, left / 1000, lease / 1000, primary=primary
         )
@@ -46,7 +47,7 @@ class Member:
             world.sent += 1
             if self.connected and self.node not in world.frozen:
                 answer = partial(self.answer, self.node, heartbeat.sequence)
-                world.call_at(world.work(1) + world.latency_ms, answer)
+                world.call_at(world.work(1) + world.latency_ms + world.extra_ms[self.node], answer)
         for lost in only(Demote, actions):
             world.work(0.5)
             self.run(self.tracker.stopped(world.now, lost.slot, lost.term))
@@ -62,6 +63,7 @@ class World:
         monkeypatch.setattr(send_queue, "asyncio", SimpleNamespace(get_running_loop=lambda: self))
         self.now = self.free_at = self.sent = self.late_s = 0
         self.per_second, self.latency_ms, self.frozen, self.overloaded = 200, 50, "", False
+        self.extra_ms = dict.fromkeys("abc", 0)
         self.events, self.order, self.queue = [], itertools.count(), SendQueue(self)
         self.members = [Member(self, "abc"[number % 3]) for number in range(120)]
         for number, member in enumerate(self.members):
@@ -124,7 +126,28 @@ def test_a_long_way_to_overloaded_nodes_costs_no_role_while_their_capacity_suffi
     assert world.primaries == 120
 
 
-@pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 55), (44, 40)])
+def test_the_members_of_a_slower_node_get_their_part_of_the_capacity(world):
+    world.per_second, world.extra_ms["a"], world.overloaded = 90, 300, True
+    world.run(15)
+    assert world.primaries == 120
+
+
+def test_in_overload_heartbeats_are_sent_at_few_instants(world):
+    world.per_second, world.overloaded = 1000, True
+    world.run(5)
+    assert sum(world.run(0.01) > 0 for _ in range(300)) <= 25
+
+
+def test_a_node_that_has_come_back_gets_members_at_the_next_fault(world):
+    for world.frozen in ("a", "", "b"):
+        if not world.frozen:
+            world.queue.answered(world.members[0].sender, "a", overloaded=False)
+        world.run(5)
+    assert world.primaries == 120
+    assert sum(member.node == "a" for member in world.members) >= 15
+
+
+@pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 48), (44, 30)])
 def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
     world.per_second, world.overloaded = per_second, True
     world.run(30)

@@ -282,6 +282,8 @@ class HedgedStreams:
             slow = self.overloaded or now < paths.slow_until_ms
             if not slow and not self._pool.unanswered.any(self._pool.clock.engine_s()):
                 paths.check_spares(path, now)
+            elif not paths.spares:  # This member would lose the most time if its node failed.
+                self._check_spares_ms = now
 
     def _handle_redirect(self, path: StreamPath, endpoints: Sequence[str]) -> None:
         """The node is shutting down. Its stream becomes a spare, because acks may still arrive."""

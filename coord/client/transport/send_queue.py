@@ -2,7 +2,7 @@
 
 A heartbeat that waits in a socket or at a node uses up the lease that it is to renew, because that
 counts from the sending. One that waits here costs nothing. So in overload only some of a node's
-members may have an unanswered heartbeat, and each answer lets the next member send:
+members may have an unanswered heartbeat, and the answers let the next members send:
 
 1. Primaries go first, in the order in which their leases end.
 2. A primary whose answer would come too late counts as any other member.
@@ -18,19 +18,24 @@ import asyncio
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from math import ceil, inf
 from typing import Final
 from weakref import WeakValueDictionary
 
+from coord.client.cadence import OVERLOAD_STEPS
 from coord.overload import STREAMS_MIN, LoadMeter
 
 UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""
 ANSWER_MAX_LEASES: Final = 1 / 7
 """Up to this, the time for an answer may be due to the network or the disks. So as many members may
-wait as it takes for each to renew within half of its lease."""
+wait as it takes for each to renew `RENEWALS` times in a lease."""
+RENEWALS, RENEWALS_DROPPING = 1.85, 1.0
+"""Once some primaries have to be dropped, prompt answers to the others matter more."""
+REFILL_PART: Final = 1 / 3
 POLL_S: Final = 0.05
 DRAIN_SHARE: Final = 0.07
 """After an overload, this share of the members may send at each poll, whatever is unanswered."""
@@ -88,6 +93,9 @@ class _Waiting:
     def __bool__(self) -> bool:
         return bool(self.primaries or self.others)
 
+    def is_dropping(self, now_s: float) -> bool:
+        return now_s < self.dropped_s + SHORT_S
+
     def all(self) -> list[Sender]:
         first = (sender for _, ticket, sender in self.primaries if ticket == sender.ticket)
         return [*first, *self.others]
@@ -101,17 +109,17 @@ class _Waiting:
         take the time that the rest need. So their rank counts too, and more once one was too late.
         """
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
-        if now_s < self.dropped_s + SHORT_S:
+        if self.is_dropping(now_s):
             lead_s = (rank + (rank > 1 - PREFERRED_SHARE)) * sender.lease_s / 4
         else:
             lead_s = rank * sender.lease_s / 10
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
     def check_time(self, now_s: float, *, limited: bool) -> None:
-        if limited and now_s < self.dropped_s + SHORT_S:
+        if limited and self.is_dropping(now_s):
             self.dropped_s = now_s
         self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
-        self.is_short = now_s < self.dropped_s + SHORT_S or any(
+        self.is_short = self.is_dropping(now_s) or any(
             one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries
         )
 
@@ -120,7 +128,8 @@ class _Waiting:
         while self.primaries and not (self.others and self.others_next):
             _, ticket, sender = heappop(self.primaries)
             if ticket == sender.ticket:
-                if sender.deadline_s - now_s > min(1.5 * answer_s, sender.lease_s / 3):
+                needed_s = answer_s * (1.5 if self.is_dropping(now_s) else 1.1)
+                if sender.deadline_s - now_s > min(needed_s, sender.lease_s / 3):
                     return sender
                 self.others[sender] = None
                 if sender.deadline_s > now_s - SILENT_S:  # Otherwise an outage was the cause.
@@ -145,10 +154,11 @@ class _Node:
     heard_s: float = -inf
     silent_since_s: float = inf
     overloaded: bool = False
+    has_arrivals: bool = False
 
-    def is_full(self, *, limited: bool) -> bool:
+    def is_full(self, *, limited: bool, part: float = 1) -> bool:
         served = self.members - limited * len(self.waiting.others)
-        return len(self.unanswered) >= max(UNANSWERED_MIN, self.share * served)
+        return len(self.unanswered) >= part * max(UNANSWERED_MIN, self.share * served)
 
 
 class SendQueue:
@@ -209,6 +219,9 @@ class SendQueue:
             waiting.add_primary(sender, now_s)
         else:
             waiting.others[sender] = None
+        if not node.has_arrivals:
+            node.has_arrivals = True
+            self._loop.call_later(0, partial(self._give_turns, node))
         self._poll_later()
         return False
 
@@ -225,7 +238,7 @@ class SendQueue:
             node.answer_s += (now_s - sent_s - node.answer_s) / node.members
             node.answered_up_to_s = max(node.answered_up_to_s, sent_s)
             leases = (now_s - sent_s) / sender.lease_s
-            node.share = max(UNANSWERED_SHARE, 2 * leases if leases <= ANSWER_MAX_LEASES else 0)
+            node.share = _unanswered_share(leases, dropping=node.waiting.is_dropping(now_s))
             self._give_turns(node)
 
     def stream_failed(self) -> None:
@@ -259,7 +272,9 @@ class SendQueue:
         self._poll_later()
         if self._is_silent(node, self._heard_s):
             return self._fastest(sender.spares())[0] == inf
-        overtaken = node.answered_up_to_s > now_s - waited_s + max(node.answer_s, POLL_S)
+        overtaken = node.answered_up_to_s > now_s - waited_s + max(
+            node.answer_s, POLL_S, 8 * self._load.late_s
+        )
         return overtaken or self._is_silent(node, now_s)
 
     def _is_silent(self, node: _Node, at_s: float) -> bool:
@@ -306,7 +321,15 @@ class SendQueue:
     # Turns.
 
     def _give_turns(self, node: _Node) -> None:
-        while node.waiting and not node.is_full(limited=self._is_limited(node)):
+        """In overload, heartbeats go in batches, which costs far less: when further ones become
+        due, or when most of the last batch is answered."""
+        has_arrivals, node.has_arrivals = node.has_arrivals, False
+        if not node.waiting:
+            return
+        limited = self._is_limited(node)
+        if limited and not has_arrivals and node.is_full(limited=True, part=REFILL_PART):
+            return
+        while node.waiting and not node.is_full(limited=limited):
             if (sender := node.waiting.pop(self._loop.time(), node.answer_s)) is None:
                 return
             self._give_turn(sender)
@@ -357,6 +380,14 @@ class SendQueue:
                 sender.move(self._least_used(spares) or endpoint)
             elif sender.ticket and slow_s == inf and not self.all_silent:
                 self._give_turn(sender)  # It then searches for a path as usual.
+
+
+def _unanswered_share(answer_leases: float, *, dropping: bool) -> float:
+    if answer_leases > 1.5 * ANSWER_MAX_LEASES:
+        return UNANSWERED_SHARE
+    cycle_leases = min(answer_leases, ANSWER_MAX_LEASES) + 1 / OVERLOAD_STEPS
+    needed = cycle_leases * (RENEWALS_DROPPING if dropping else RENEWALS)
+    return max(UNANSWERED_SHARE, needed / max(1, answer_leases / ANSWER_MAX_LEASES))
 
 
 _queues: WeakValueDictionary[tuple[int, str], SendQueue] = WeakValueDictionary()
