@@ -7,14 +7,13 @@ An election does not help nodes that are starved of CPU: the next leader is as s
 2. Repeated delays lengthen the timeouts. A delay is a stall of this node, or a silence long enough
    to cost a leader its term, after which the peer sent again on the same connection. A peer that
    crashed never does, so crashes cause no backoff, however many there are.
-3. A peer that stays overloaded lengthens them before any delay. Its members have no time to spare
-   for an election.
+3. An overloaded peer lengthens them before any delay, because its members have no time to spare for
+   an election: by one timeout at first, and to the limit if the overload lasts.
 
 Only availability depends on this. Leases count from committed entries, on another clock.
 """
 
 from collections import deque
-from math import inf
 from typing import NamedTuple
 
 from coord.core.ids import NodeName
@@ -26,8 +25,7 @@ DELAY_WINDOW_S = 30.0
 MAX_EXTRA = 3
 """The largest backoff, in shortest election timeouts. With the defaults the longest timeout is then
 1 s, after which a silent link is closed anyway."""
-OVERLOAD_REPORTS = 2
-"""A peer counts as overloaded once this many of its reports in a row have said so."""
+REPORT_VALID_S = 3.0
 SAMPLES_MAX = 32
 """How many stalls, and how many delays, are kept."""
 
@@ -53,20 +51,17 @@ class Backoff:
         self._delays: deque[_Span] = deque(maxlen=SAMPLES_MAX)
         self._awaited: dict[NodeName, float] = {}
         """Peers whose silence can cause an election, and since when each is silent."""
-        self._overloaded: dict[NodeName, int] = {}
-        self._overloaded_until_s = -inf
+        self._overloaded: dict[NodeName, tuple[int, float]] = {}
+        """How many of a peer's reports in a row have said so, and when the last one came."""
+        self.overload_s = 0.0
+        """The part of `extra_s` that their overload calls for."""
+        self.overload_lasts = False
 
     def set_overloaded(self, peer: NodeName, overloaded: bool) -> None:
         """Called for each of the peer's reports, which come once a second."""
-        reports = self._overloaded.pop(peer, 0) + 1
+        reports, _ = self._overloaded.pop(peer, (0, 0))
         if overloaded:
-            self._overloaded[peer] = reports
-            if reports >= OVERLOAD_REPORTS:
-                self._overloaded_until_s = self._clock.engine_s() + OVERLOAD_REPORTS
-
-    @property
-    def peer_is_overloaded(self) -> bool:
-        return self._clock.engine_s() < self._overloaded_until_s
+            self._overloaded[peer] = reports + 1, self._clock.engine_s()
 
     def limit_for_lease(self, lease_ms: int | None) -> None:
         """Limits the backoff so that a lease of this length outlasts the failover from a leader
@@ -94,9 +89,7 @@ class Backoff:
             stalled_s = gap_s - self._tick_s
             self._stalls.append(_Span(now_s, stalled_s))
             self._add_delay(now_s, gap_s)
-        if self.peer_is_overloaded:
-            self.extra_s = self._limit_s
-        elif self._delays or self.extra_s:
+        if self._delays or self._overloaded or self.extra_s or self.overload_lasts:
             self._update(now_s)
         return stalled_s + max(0.0, self.extra_s - before_s)
 
@@ -125,6 +118,7 @@ class Backoff:
     def forget(self, peer: NodeName) -> None:
         """The connection to the peer changed: its silence may have been a crash."""
         self._awaited.pop(peer, None)
+        self._overloaded.pop(peer, None)
 
     def received(self, peer: NodeName) -> None:
         since_s = self._awaited.pop(peer, None)
@@ -150,3 +144,9 @@ class Backoff:
             self._delays.popleft()
         lengths = sorted(delay.length_s for delay in self._delays)
         self.extra_s = min(self._limit_s, 2 * lengths[-2]) if len(lengths) > 1 else 0.0
+        recent = (n for n, at_s in self._overloaded.values() if now_s < at_s + REPORT_VALID_S)
+        reports = max(recent, default=0)
+        self.overload_lasts = reports > 1
+        timeouts = MAX_EXTRA if self.overload_lasts else reports
+        self.overload_s = min(self._limit_s, timeouts * self._timeout_s)
+        self.extra_s = max(self.extra_s, self.overload_s)

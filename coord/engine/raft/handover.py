@@ -129,7 +129,7 @@ class Handover:
         if len(fast) < replicator.membership.quorum:
             return []
         urgent = self.lease_ms is not None and own_ms >= self.lease_ms / URGENT_LEASE_SHARE
-        if replicator.backoff.peer_is_overloaded and not urgent:
+        if replicator.backoff.overload_lasts and not urgent:
             return []  # The sync has probably waited for the CPU, as a successor's would.
         return [
             peer

@@ -34,8 +34,8 @@ class SlowLinks:
 
     @property
     def timeout_s(self) -> float:
-        """The minimum election timeout, plus this node's own stalls."""
-        return self._backoff.timeout_s() - self._backoff.extra_s
+        """The minimum election timeout, plus this node's own stalls, and what overload explains."""
+        return self._backoff.timeout_s() - self._backoff.extra_s + self._backoff.overload_s
 
     def record_reply(self, peer: NodeName, sent: Sent, disk_s: float = 0.0) -> None:
         """Time that is spent on syncs or behind bulk data says nothing about the link."""

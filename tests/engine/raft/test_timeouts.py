@@ -102,7 +102,7 @@ def test_the_backoff_leaves_time_to_renew_the_shortest_lease(node, lease_ms, ext
     assert node.silence(9) == extra_s
 
 
-@pytest.mark.parametrize(("reports", "extra_s"), [([1, 0, 1], 0), ([0, 1, 1], 6)])
+@pytest.mark.parametrize(("reports", "extra_s"), [([1, 0], 0), ([1, 0, 1], 2), ([0, 1, 1], 6)])
 def test_timeouts_are_longer_for_as_long_as_a_peer_stays_overloaded(node, reports, extra_s):
     for overloaded in reports:
         node.backoff.set_overloaded("n2", bool(overloaded))
