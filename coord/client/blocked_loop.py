@@ -33,6 +33,8 @@ IDLE_MS = 500
 """The longest time between two checks."""
 ATTEMPTS_PER_LEASE = 12
 """While there is no answer, one node after the other is tried at this rate."""
+CALLS_MAX = 256
+"""While this many of a loop's attempts are unanswered, no further thread is started."""
 
 
 class LeaseKeeper:
@@ -78,8 +80,9 @@ class LeaseKeeper:
         covered_ms = blocked_ms + max(0, left_ms - lease_ms // 2)
         if left_ms <= 0 or covered_ms >= tracker.release_timeout_ms or now < self._attempt_at:
             return
-        self._attempt_at = now + lease_ms // ATTEMPTS_PER_LEASE
-        _thread.start_new_thread(self._renew, (left_ms / 1000,))
+        if len(self._watch.calls) < CALLS_MAX:
+            self._attempt_at = now + lease_ms // ATTEMPTS_PER_LEASE
+            _thread.start_new_thread(self._renew, (left_ms / 1000,))
 
     def _renew(self, timeout_s: float) -> None:
         tracker, clock = self._tracker, self._pool.clock
@@ -90,7 +93,11 @@ class LeaseKeeper:
         caller = self._pool.blocking_caller(self._next_endpoint or self._endpoint())
         endpoint, *others = caller.endpoints
         self._next_endpoint = others[0] if others else None
-        response = caller.call(endpoint, member_pb2.HeartbeatRequest(beat=beat), timeout_s)
+        self._watch.calls.add(thread := threading.get_ident())
+        try:
+            response = caller.call(endpoint, member_pb2.HeartbeatRequest(beat=beat), timeout_s)
+        finally:
+            self._watch.calls.discard(thread)
         if response is None or response.ack.sequence < sent.sequence:
             return
         owned = {entry.slot: entry.term for entry in response.roles.owned}
@@ -118,6 +125,7 @@ class _LoopWatch:
 
     def __init__(self, meter: LatenessMeter) -> None:
         self.loop = asyncio.get_running_loop()
+        self.calls: set[int] = set()
         self._thread = threading.get_ident()
         self._meter = meter
         self._keepers: dict[LeaseKeeper, None] = {}

@@ -19,6 +19,7 @@ import pytest
 
 import coord
 import coord.testing
+from coord.client.callbacks import processes
 from coord.client.locks.connections import IDLE_MAX, connections
 from coord.client.locks.use import LockUse
 from coord.errors import InvalidArgument, LockLost, LockTimeout, NotFound, Unavailable
@@ -571,3 +572,42 @@ def test_a_thread_of_the_block_that_ignores_its_removal_ends_the_process(program
     holder.expect("in\n")
     programs.start(COORDCTL, "member", "remove", "doomed", sessions("doomed")[0].member)
     assert "waits for the thread export" in holder.finish(70)
+
+
+def test_a_job_that_is_queued_behind_a_waiter_does_not_keep_the_lock():
+    def handle():
+        with coord.sync.lock("hasty", timeout_ms=20_000):
+            pool.submit(int)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit((both_queued := threading.Event()).wait)
+        handlers = [pool.submit(handle) for _ in range(2)]
+        both_queued.set()
+        assert [handler.exception() for handler in handlers] == [None, None]
+
+
+async def test_a_waiting_task_of_a_library_is_not_taken_for_a_job_of_the_block():
+    finish = threading.Event()
+    async with coord.lock("jobs"):
+        job = asyncio.get_running_loop().run_in_executor(None, finish.wait, 60)
+        waiter = asyncio.Task(coord.lock("jobs")(asyncio.sleep)(0))  # It is not recorded.
+        await eventually(lambda: len(sessions()) == 2)
+    held = len(sessions())
+    finish.set()
+    await asyncio.gather(job, waiter)
+    assert held == 2
+
+
+def test_the_orphan_of_a_block_is_killed_before_the_lock_is_free(programs):
+    holder = programs.script("""
+        import subprocess, time, coord.sync
+
+        with coord.sync.lock("doomed") as grant:
+            shell = subprocess.Popen("sleep 99 & echo child $! runs; wait", shell=True)
+            grant.stop.wait()
+            shell.kill()
+        time.sleep(99)
+    """)
+    holder.expect(" runs")
+    programs.start(COORDCTL, "member", "remove", "doomed", sessions("doomed")[0].member)
+    assert processes.find(int(re.search(r"child (\d+)", holder.finish(70))[1])) is None

@@ -249,10 +249,20 @@ with coord.sync.Member(GROUP, "a", **ACCESS) as member:
 
 @pytest.mark.parametrize("settings", ["", pytest.param("--failsafe 20m", marks=matrix)])
 def test_the_successor_of_an_ended_process_does_not_wait_for_the_lease(group, settings):
-    a = group.start(f"--lease 1m --hold 1m --release-timeout 100ms {settings}", STUCK)
+    a = group.start(f"--lease 1m --release-timeout 100ms {settings}", STUCK)
     a.expect("blocking", 2)
     wait_for(lambda: group.ctl("switchover", "--to b --dry-run"), ignoring=(AssertionError,))
     group.ctl("switchover", "--to b --timeout 50s")
     a.finish(70)
     group.expect_successor()
     assert "expired" not in group.ctl("history", "-o json").lower()
+
+
+@pytest.mark.parametrize(("settings", "cause"), [("", "witnessed"), ("--hold 100ms", "expired")])
+def test_an_ended_process_counts_as_a_failure_and_gets_the_hold(group, settings, cause):
+    group.ctl("group create", f"--lease {'3s' if settings else '1m'} {settings}")
+    ending = "from coord.client.callbacks import watchdog; watchdog.exit_with_children(70)"
+    group.start_a(STUCK.replace("def work(grant, stop):", f"def work(*_):\n    {ending}")).finish(
+        70
+    )
+    wait_for(lambda: cause in group.ctl("history", "-o json").lower())

@@ -177,3 +177,13 @@ def test_a_file_writer_that_cannot_be_fenced_off_is_waited_for(tmp_path, monkeyp
         old.send_signal(signal.SIGCONT)
         advancing.result(TIMEOUT_S)
         assert guard.path.read_bytes() == b"old"
+
+
+def test_the_server_still_finds_a_deadlock_between_two_resources(login):
+    one, two = hold(login(), 7, "a"), hold(login(), 7, "b")
+    with ThreadPoolExecutor() as pool:
+        waits = [
+            pool.submit(connection.execute, f"SELECT coord_check_term('{resource}', 7)")
+            for connection, resource in ((one, "b"), (two, "a"))
+        ]
+    assert {type(wait.exception()).__name__ for wait in waits} == {"DeadlockDetected", "NoneType"}

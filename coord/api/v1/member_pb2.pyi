@@ -361,20 +361,22 @@ class DrillRequested(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., kind: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("open", "beat", "released", "close", "handover", "loss")
+    __slots__ = ("open", "beat", "released", "close", "handover", "loss", "exited")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     BEAT_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
     HANDOVER_FIELD_NUMBER: _ClassVar[int]
     LOSS_FIELD_NUMBER: _ClassVar[int]
+    EXITED_FIELD_NUMBER: _ClassVar[int]
     open: Open
     beat: Beat
     released: Released
     close: Close
     handover: Handover
     loss: Loss
-    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ..., loss: _Optional[_Union[Loss, _Mapping]] = ...) -> None: ...
+    exited: Close
+    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beat: _Optional[_Union[Beat, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., handover: _Optional[_Union[Handover, _Mapping]] = ..., loss: _Optional[_Union[Loss, _Mapping]] = ..., exited: _Optional[_Union[Close, _Mapping]] = ...) -> None: ...
 
 class Loss(_message.Message):
     __slots__ = ("group", "member", "session_id", "slot_term", "reason")

@@ -1,8 +1,8 @@
 """Closes the sessions of a process that the SDK ends, so that successors need not wait for leases.
 
-Close says that all work has stopped, and Python cannot stop a thread. So the process replaces
+The report says that all work has stopped, and Python cannot stop a thread. So the process replaces
 itself with a new interpreter: the kernel ends all other threads before that starts. It waits until
-the killed children are gone, sends Close, and exits. A helper process would not do, because systemd
+the killed children are gone, reports, and exits. A helper process would not do, because systemd
 and container runtimes kill it with the main one. If any step fails, the leases run out.
 """
 
@@ -86,7 +86,7 @@ def close_sessions(descriptor: int, killed: set[Process]) -> None:
 
 
 def _close(session: bytes, caller: BlockingCaller) -> None:
-    request = member_pb2.HeartbeatRequest(close=member_pb2.Close(session_id=session))
+    request = member_pb2.HeartbeatRequest(exited=member_pb2.Close(session_id=session))
     closed = threading.Event()
 
     def attempt(endpoint: str) -> None:

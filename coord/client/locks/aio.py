@@ -139,7 +139,7 @@ class AsyncLock(Lock[asyncio.Event]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        use = self._leave()
+        use = self._leave(error)
         interrupted = self._interrupters.pop(use).end()
         if use.inherited or asyncio._get_running_loop() is None:  # The coroutine was discarded.
             return

@@ -197,7 +197,7 @@ class Lock(Generic[Event]):
             use.scope.enter()
         return grant
 
-    def _leave(self) -> LockUse:
+    def _leave(self, error: BaseException | None) -> LockUse:
         """Begins the release of the caller's innermost use."""
         caller, entered = _Caller.current(), self._entered.copy()
         own = [use for use, _ in _enclosing.get() if use in entered and entered[use][0] == caller]
@@ -209,6 +209,7 @@ class Lock(Generic[Event]):
                 f"where it was entered, or call lock() for each use"
             )
         if uses[0].scope is not None:
+            uses[0].scope.raised = error is not None
             uses[0].scope.leave()
         uses[0].end()
         del self._entered[uses[0]]

@@ -24,8 +24,10 @@ class Scope(Spawned):
         self.group, self.loop = group, loop
         self.cancel_requested = False
         self.released = False
-        self.waiters: set[object] = set()
-        """The uses of the same lock that were begun by what the block has started."""
+        self.raised = False
+        self.waiters: dict[object, bool] = {}
+        """The uses of the same lock that were begun by what the block has started, and whether that
+        is among `running`."""
 
     def enter(self) -> None:
         _scopes.set((*current_scopes(), self))
@@ -38,7 +40,12 @@ class Scope(Spawned):
         return self.active() if self.loop and self.loop.is_closed() else super().running()
 
     def has_jobs(self) -> bool:
-        return any(isinstance(started, Future) for started in self._prune())
+        return any(isinstance(one, Future) and one.running() for one in self._prune())
+
+    def has_caller(self) -> bool:
+        """A library's task inherits the scope, but is not recorded."""
+        in_loop = self.loop is not None and asyncio._get_running_loop() is self.loop
+        return not in_loop or self._current() is not None
 
     def cancel_tasks(self) -> None:
         """For any thread."""

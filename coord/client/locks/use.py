@@ -18,7 +18,9 @@ from dataclasses import dataclass
 
 from coord.client.aio import Member
 from coord.client.callbacks.calls import current_call
+from coord.client.callbacks.processes import Process
 from coord.client.callbacks.spawned import POLL_MS, REMEDY, describe
+from coord.client.callbacks.watchdog import watchdog
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
@@ -82,7 +84,9 @@ class LockUse:
         """Why another holder may have begun before the block ended."""
         self.scope: Scope | None = None
         """Set when the block begins, unless `track_work` is off."""
-        self._outer = [scope for scope in current_scopes() if scope.group == request.group]
+        self._outer = {
+            one: one.has_caller() for one in current_scopes() if one.group == request.group
+        }
         self._demoted = False
         self._on_stop: Callable[[bool], object] | None = on_stop
         self._loop = shared_loop()
@@ -118,9 +122,16 @@ class LockUse:
             return False
         return member.term(grant.slot) == grant.term
 
+    def check(self, elapsed_ms: int) -> int | None:
+        """See `watchdog.Watched`. A use that must end is watched only for its `processes`."""
+        return None if self._task is None else LEAVE_MS
+
+    def processes(self) -> list[Process]:
+        return self.scope.processes() if self.scope and not self.scope.released else []
+
     def _start(self) -> None:
-        for scope in self._outer:
-            scope.waiters.add(self)
+        for scope, is_recorded in self._outer.items():
+            scope.waiters[self] = is_recorded
         self._task = self._loop.create_task(self._run())
         _running.add(self._task)
         self._task.add_done_callback(self._finish)
@@ -154,7 +165,7 @@ class LockUse:
 
     def _stop_waiting(self) -> None:
         while self._outer:
-            self._outer.pop().waiters.discard(self)
+            self._outer.popitem()[0].waiters.pop(self, None)
 
     def _answer(self, error: BaseException | None) -> None:
         self._failure = None
@@ -359,6 +370,9 @@ class LockUse:
         if self._on_stop is None or (self.ended and self not in _outlasting):
             return
         first, self.why_stop = not self.why_stop, self.why_stop or why
+        if first and self.scope is not None:
+            self.scope.prepare_stop()
+            watchdog.watch(self)
         self._on_stop(urgent)
         if first:
             log.warning("the block that holds the lock '%s' must end: %s", self.request.group, why)
@@ -369,7 +383,7 @@ class LockUse:
         """Keeps the lock while anything runs that the block has started, as a member stays primary
         when its work returns."""
         running, waited_ms = scope.running(), (self._loop.time() - since_s) * 1000
-        if len(running) <= len(scope.waiters) or self._leaving.is_set():
+        if len(running) <= sum(scope.waiters.values()) or self._leaving.is_set():
             self._leaving.set()
             return
         group, names = self.request.group, ", ".join(map(describe, running[:5]))
@@ -393,8 +407,9 @@ class LockUse:
             return in_time and not self.why_stop
         if self._demoted:  # The member ends the process.
             return in_time or self.request.end_stuck_callbacks
-        # A job ends by itself. Anything else may be a helper, which would keep the lock for good.
-        return in_time or scope.has_jobs()
+        # A block that was cancelled or has raised could not wait for its jobs. Anything else may be
+        # a helper, or be queued behind a waiter, and would keep the lock for good.
+        return in_time or (scope.raised and scope.has_jobs())
 
 
 @atexit.register

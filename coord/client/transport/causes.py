@@ -31,7 +31,7 @@ class ConnectFailure(Enum):
     HANDSHAKE = r"ssl_error|tsi_|(ssl|tls) handshake"
     TLS_SETUP = r"failed to create secur|empty address list"
 
-    @lru_cache(maxsize=64)  # noqa: B019 - A node's failure gives all members the same details.
+    @lru_cache(maxsize=64)
     def matches(self, details: str) -> bool:
         return re.search(self.value, details, re.IGNORECASE) is not None
 

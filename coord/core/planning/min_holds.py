@@ -5,9 +5,9 @@ from coord.core.ids import GroupName, MonoMs, Term
 from coord.core.planning.view import View
 from coord.core.state import Group
 
-RECHECK_MS = 1000
+RECHECK_MS, RECHECK_MAX_MS = 1000, 60_000
 """How often an earlier leader's grant is compared with the cluster's time, which may be unknown at
-first."""
+first. The interval doubles each time."""
 
 
 class MinHoldTimers:
@@ -31,9 +31,11 @@ class MinHoldTimers:
             left_ms = slot.min_hold_ms - (now_ms - since_ms)
             if slot.term <= self._last_inherited and slot.granted_at_ms:
                 age_ms = view.age_ms(slot.granted_at_ms)
-                left_ms = min(left_ms, slot.min_hold_ms - age_ms, RECHECK_MS)
+                recheck_ms = max(RECHECK_MS, now_ms - since_ms)
+                left_ms = min(left_ms, slot.min_hold_ms - age_ms, recheck_ms)
             if left_ms > 0:
-                waits.append(MonoMs(now_ms + left_ms))
+                # The planner cannot cancel a timer, so distant ones would accumulate.
+                waits.append(MonoMs(now_ms + min(left_ms, RECHECK_MAX_MS)))
             else:
                 passed.append(slot.term)
         if not passed:

@@ -59,6 +59,7 @@ FOR holder IN SELECT * FROM {_OTHERS} WHERE holds AND term < presented LOOP
 END LOOP;"""
 
 # Waits in the queue for at most _CHECK_MS, and starts the function's loop again if that fails.
+# Some waits are long enough for the server to look for a deadlock.
 _LOCK_EXCLUSIVELY: Final = f"""
 BEGIN
     {_END_STALLED}
@@ -70,7 +71,14 @@ EXCEPTION WHEN insufficient_privilege THEN
     warned := true;
 END;
 BEGIN
-    PERFORM set_config('lock_timeout', greatest(1, least({_CHECK_MS},
+    wait_ms := {_CHECK_MS};
+    detection := current_setting('deadlock_timeout');
+    detect_at := coalesce(detect_at, clock_timestamp() + detection);
+    IF clock_timestamp() > detect_at THEN
+        wait_ms := wait_ms + 1000 * extract(epoch FROM detection);
+        detect_at := clock_timestamp() + 10 * detection;
+    END IF;
+    PERFORM set_config('lock_timeout', greatest(1, least(wait_ms,
         ceil(1000 * extract(epoch FROM deadline - clock_timestamp()))))::text, true);
     PERFORM pg_advisory_xact_lock(lock_key);
     PERFORM set_config('lock_timeout', own_timeout, true);
@@ -94,6 +102,9 @@ DECLARE
     first_seen jsonb := jsonb_build_object();
     warned boolean := false;
     waiting bigint;
+    detection interval;
+    detect_at timestamptz;
+    wait_ms int;
 BEGIN
     IF presented IS NULL THEN
         RAISE EXCEPTION '% refuses a write without a term', wanted

@@ -257,6 +257,14 @@ class SessionCommands:
         handle = (await self._require_session(session)).handle
         await self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
 
+    async def end_exited(self, session: SessionId) -> None:
+        """Unlike `close`, this counts as a failure. A group with a hold waits for the expiry: the
+        last write of work that was killed may still be running. Raises as `release`."""
+        live = await self._require_session(session)
+        if not self._coordinator.state.groups[live.group].spec.hold_ms:
+            ending = Ending(handle=live.handle, cause=Cause.WITNESSED)
+            await self._submit(Transfer(endings=(ending,)))
+
     async def report_failsafe(self, report: failsafe_pb2.FailsafeReport) -> None:
         """Raises as `release`."""
         session = await self._require_session(SessionId(report.session_id))

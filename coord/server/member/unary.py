@@ -88,6 +88,8 @@ class UnaryHandler:
                     completed = "the slots were released"
                 if request.HasField("close"):
                     await self._sessions.close(SessionId(request.close.session_id))
+                elif request.HasField("exited"):
+                    await self._sessions.end_exited(SessionId(request.exited.session_id))
                 elif request.HasField("beat"):
                     sequence = await self._submit_heartbeat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
@@ -112,7 +114,13 @@ class UnaryHandler:
     async def _check_owner(self, request: member_pb2.HeartbeatRequest) -> None:
         """Checks that the caller owns every session in the request, before any part runs."""
         if required_identity():
-            parts = (request.beat, request.handover, request.released, request.close)
+            parts = (
+                request.beat,
+                request.handover,
+                request.released,
+                request.close,
+                request.exited,
+            )
             for session in {part.session_id for part in parts} - {b""}:
                 await self._sessions.find(SessionId(session))
 

@@ -246,7 +246,7 @@ class Interceptor:
                 queue = "open"
             elif self._renewals.split([request.beat])[1] is None:
                 return await self._call(method, client, raw, context)
-            elif not (request.HasField("released") or request.HasField("close")):
+            elif not any(request.HasField(part) for part in ("released", "close", "exited")):
                 share = self._admission.excess
         work = self._call(method, client, raw, context)
         return await share.run((client, queue), work, wait_s=queue_timeout_s(context))
