@@ -208,3 +208,15 @@ def test_members_try_again_once_no_primary_is_left_to_learn_of_the_overloads_end
     world.per_second, world.latency_ms = 200, 50
     world.run(15)
     assert all(member.tracker.authority.until_ms > world.now for member in world.members)
+
+
+@pytest.mark.parametrize(("failed", "moves"), [(2, False), (3, True)])
+def test_a_few_ended_streams_move_all_unanswered_heartbeats_of_their_node(world, failed, moves):
+    world.frozen = "a"
+    world.run(0.3)
+    for member in world.members[::3][-failed:]:
+        world.queue.stream_failed(member.sender)
+        member.move("b")
+    assert (world.members[0].node != "a") == moves
+    world.run(5)
+    assert world.primaries == 120

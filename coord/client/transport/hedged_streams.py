@@ -304,7 +304,7 @@ class HedgedStreams:
         if path is self._paths.main:
             self._paths.main, self.nodes_failing = None, True
             if self.takes_turns:
-                self._paths.queue.stream_failed()
+                self._paths.queue.stream_failed(self._paths.sender)
             if not stream.connected and any(map(self._pool.is_connected, self._pool.endpoints)):
                 stream.discard_connection()  # Otherwise gRPC would go on connecting.
             if error is not None:

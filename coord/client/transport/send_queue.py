@@ -49,7 +49,11 @@ PREFERRED_SHARE: Final = 0.42
 """Once one was too late, these primaries keep a reserve for a further loss of capacity."""
 SHORT_S: Final = 1.0
 """Once a primary was too late, time counts as short until this long after the overload."""
-STREAM_FAILURES_S: Final = 4.0
+FAILURES_MIN, STREAM_FAILURES_S = 3, 4.0
+"""This many streams that end in a row show that their node has died. The limits are lifted for that
+at most this often."""
+EARLY_LEASES: Final = 0.62
+"""Meanwhile, a primary with more than this left of its lease lets the others go first."""
 STALLED_S: Final = 1.8
 """After this much silence, further heartbeats would only add to the node's backlog."""
 
@@ -102,7 +106,7 @@ class _Waiting:
 
     def with_lease(self, now_s: float) -> list[Sender]:
         valid = (sender for sender in self.all() if sender.deadline_s > now_s)
-        return sorted(valid, key=lambda sender: sender.deadline_s)
+        return sorted(valid, key=_deadline)
 
     def add_primary(self, sender: Sender, now_s: float) -> None:
         """By deadline alone, all primaries would run short together, and stopping the first would
@@ -155,6 +159,8 @@ class _Node:
     silent_since_s: float = inf
     overloaded: bool = False
     has_arrivals: bool = False
+    failures: int = 0
+    """Streams that have ended since its last answer."""
 
     def is_full(self, *, limited: bool, part: float = 1) -> bool:
         served = self.members - limited * len(self.waiting.others)
@@ -210,6 +216,12 @@ class SendQueue:
             or self._has_failed(node)
             or ((left_s <= 0 or self._is_limited(node)) and node.is_full(limited=True))
         )
+        if now_s < self._unlimited_until_s and primary and not self._has_failed(node):
+            must_wait = False
+            if (early_s := left_s - lease_s * EARLY_LEASES) > POLL_S and not sender.has_turn:
+                sender.ticket = 0
+                self._loop.call_later(early_s, sender.wake)
+                return False
         if sender.has_turn or not must_wait:
             node.unanswered[sender], sender.ticket = now_s, 0
             node.silent_since_s = min(node.silent_since_s, now_s)
@@ -231,7 +243,7 @@ class SendQueue:
         if now_s > self._heard_s + SILENT_S:
             self._answering_since_s = now_s
         node.heard_s = self._heard_s = now_s
-        node.overloaded = overloaded
+        node.overloaded, node.failures = overloaded, 0
         sent_s = sender.node.unanswered.pop(sender, None) if sender.node else None
         node.silent_since_s = now_s if node.unanswered else inf
         if sent_s is not None and sender.node is node:
@@ -241,11 +253,21 @@ class SendQueue:
             node.share = _unanswered_share(leases, dropping=node.waiting.is_dropping(now_s))
             self._give_turns(node)
 
-    def stream_failed(self) -> None:
+    def stream_failed(self, sender: Sender) -> None:
         """A node that dies ends a stream of each member. That makes the loop late for a moment, and
-        heartbeats must not wait for it."""
+        heartbeats must not wait for it, nor until the end of their own stream is read."""
         if (now_s := self._loop.time()) > self._unlimited_until_s + STREAM_FAILURES_S:
             self._unlimited_until_s = now_s + STALLED_S
+        if (node := sender.node) is None:
+            return
+        node.unanswered.pop(sender, None)
+        node.failures += 1
+        if node.failures >= FAILURES_MIN:
+            self._load.primaries_wait()
+            for one in sorted({*node.unanswered, *node.waiting.all()} - {sender}, key=_deadline):
+                if others := [name for name in one.spares() if self._nodes[name] is not node]:
+                    self.remove(one)
+                    one.move(min(others, key=lambda name: self._nodes[name].members))
 
     def remove(self, sender: Sender) -> None:
         if node := sender.node:
@@ -372,7 +394,7 @@ class SendQueue:
 
     def _leave(self, senders: list[Sender], slow_s: float) -> None:
         """Moves them to a node that answers in half of that time."""
-        for sender in sorted(senders, key=lambda sender: sender.deadline_s):
+        for sender in sorted(senders, key=_deadline):
             spares = list(sender.spares())
             answer_s, endpoint = self._fastest(spares)
             if 2 * answer_s < slow_s:
@@ -380,6 +402,10 @@ class SendQueue:
                 sender.move(self._least_used(spares) or endpoint)
             elif sender.ticket and slow_s == inf and not self.all_silent:
                 self._give_turn(sender)  # It then searches for a path as usual.
+
+
+def _deadline(sender: Sender) -> tuple[float, float]:
+    return sender.deadline_s, sender.rank
 
 
 def _unanswered_share(answer_leases: float, *, dropping: bool) -> float:

@@ -12,6 +12,7 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport import hedging
+from coord.client.transport.channel import CONNECT_TIMEOUT_S
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
 from coord.logqueue import sdk_logger
@@ -101,6 +102,7 @@ class GrpcStream:
         self._on_message = on_message
         self._on_end = on_end
         self._unsent: asyncio.Queue[member_pb2.SessionRequest] = asyncio.Queue(unsent_max)
+        self._needed = asyncio.Event()
         self._pool = pool
         self._load = LoadMeter.of_members()
         channel = self._channel = pool.channel(endpoint)
@@ -113,12 +115,14 @@ class GrpcStream:
         self._reading = asyncio.create_task(self._read(call))
 
     def put(self, request: member_pb2.SessionRequest) -> None:
+        self._needed.set()
         try:
             self._unsent.put_nowait(request)
         except asyncio.QueueFull:
             self._cancel()
 
     def _cancel(self) -> None:
+        self._needed.set()
         if self._call is not None:
             self._call.cancel()
 
@@ -155,6 +159,8 @@ class GrpcStream:
         error: CoordError | None = None
         checked = None
         try:
+            if self._load.crowded:
+                await self._until_needed(call)
             while isinstance(response := await call.read(), member_pb2.SessionResponse):
                 header = response.header
                 # The client may have moved to another cluster since the stream was opened.
@@ -186,6 +192,21 @@ class GrpcStream:
             self._writing.cancel()
             self._pool.release(self._channel)
             self._on_end(self, error)
+
+    async def _until_needed(self, call: SessionCall) -> None:
+        """A node that dies ends a spare stream of most members. Reading all those ends at once
+        would delay the heartbeats that have to move."""
+        loop = asyncio.get_running_loop()
+        established_s = loop.time() + CONNECT_TIMEOUT_S
+
+        def ended(_: object) -> None:
+            # gRPC would go on trying a connection that could not be opened.
+            is_new = loop.time() < established_s
+            loop.call_later(0 if is_new else self._pool.cleanup_delay_s() / 4, self._needed.set)
+
+        if not (self._needed.is_set() or call.done()):
+            call.add_done_callback(ended)
+            await self._needed.wait()
 
 
 def _ignore_end(stream: SessionStream, error: CoordError | None) -> None:
