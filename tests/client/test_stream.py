@@ -275,9 +275,9 @@ def test_a_connected_node_needs_a_handshake_if_its_stream_is_silent(create, sile
 def test_no_spare_stream_is_opened_while_another_member_searches(create):
     member = create("abc", spares=2)
     member.unanswered.add(object(), "b", new=False, until_s=5)
-    member.keep_renewing(member.first, until=SPARE_IDLE_MS)
+    member.keep_renewing(member.first, until=4000)
     assert member.tried == "a"
-    member.keep_renewing(member.first, until=2 * SPARE_IDLE_MS)
+    member.keep_renewing(member.first, until=7000)
     assert member.tried == "abc"
 
 

@@ -160,7 +160,9 @@ async def locked_out_afterwards(node, tls):
         assert page_status(browser) is None
 
 
-async def test_rotation_moves_no_primary_and_locks_out_the_old_ca(tmp_path):
+async def test_rotation_moves_no_primary_and_locks_out_the_old_ca(tmp_path, monkeypatch):
+    # The members notice their new files only when a node refuses the old ones.
+    monkeypatch.setattr("coord.client.transport.pool.RELOAD_S", 3600)
     section = GUIDE.read_text().partition("## Rotate the CA")[2].partition("\n## ")[0]
     _, trust_both, replace_all, retire = section.split("\n### ")
     machines = Machines(tmp_path)

@@ -257,8 +257,9 @@ class ChannelPool:
             self._test_now.set()
         details = rpc_error.details() or ""
         cause = connection_cause(details)
-        # Other credentials do not help a connection that was working.
-        if isinstance(error, Unauthenticated) or cause or was_never_sent(details):
+        # Other credentials may help if a node refuses a call, but not if a connection just breaks.
+        refused = isinstance(error, Unavailable) and rpc_error.trailing_metadata()
+        if isinstance(error, Unauthenticated) or refused or cause or was_never_sent(details):
             self._reload_now.set()
         # Behind a single address, only a new connection can lead to another node.
         single = len(self.endpoints) == 1 and self.is_connected(endpoint)

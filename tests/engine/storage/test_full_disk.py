@@ -79,7 +79,7 @@ before = disk.free_bytes()
 fill()
 print(save(2 << 20))
 os.remove("other")
-os.remove("data/snapshot")
+disk.remove("snapshot")
 write(1)
 print(disk.free_bytes() <= before)
 """
