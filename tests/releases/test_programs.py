@@ -20,6 +20,8 @@ pytestmark = pytest.mark.slow
 
 CLUSTERS = 3
 """Most programs name the same group, so a cluster serves one of them at a time."""
+BATCH = 9
+"""The programs that one test waits for. All together would come near its time limit."""
 PROGRAMS = {
     f"{release.commit}-{files[0]}": (release, files)
     for files in SCENARIOS
@@ -28,9 +30,10 @@ PROGRAMS = {
 
 
 @pytest.fixture(scope="module")
-def outcomes(request, tmp_path_factory):
-    """Runs the selected programs side by side."""
-    idle = SimpleQueue()
+def outcome(request, tmp_path_factory):
+    """Runs a program side by side with the next selected ones. All have ended when it returns,
+    because they copy `os.environ`, which pytest changes between tests."""
+    idle, outcomes = SimpleQueue(), {}
 
     def run(release, files, folder):
         cluster = idle.get()
@@ -41,6 +44,14 @@ def outcomes(request, tmp_path_factory):
                 SCENARIOS[files](host, files[0])
         finally:
             idle.put(cluster)
+
+    def outcome(program):
+        if program not in outcomes:
+            with ThreadPoolExecutor(CLUSTERS) as pool:
+                for one in selected[selected.index(program) :][:BATCH]:
+                    folder = tmp_path_factory.mktemp("released")
+                    outcomes[one] = pool.submit(run, *PROGRAMS[one], folder)
+        return outcomes[program]
 
     selected = [
         item.callspec.params["program"]
@@ -55,17 +66,12 @@ def outcomes(request, tmp_path_factory):
         for _ in selected[:CLUSTERS]:
             cluster = coord.testing.Cluster(nodes=1, groups=[], settings=settings)
             idle.put(stack.enter_context(cluster))
-        pool = ThreadPoolExecutor(CLUSTERS)
-        stack.callback(pool.shutdown, cancel_futures=True)
-        yield {
-            program: pool.submit(run, *PROGRAMS[program], tmp_path_factory.mktemp("released"))
-            for program in selected
-        }
+        yield outcome
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_a_released_program_works(program, outcomes):
-    outcomes[program].result()
+def test_a_released_program_works(program, outcome):
+    outcome(program).result()
 
 
 def test_every_program_that_uses_the_sdk_has_a_scenario(release):
