@@ -84,7 +84,7 @@ def lock(
     \b
     Exit codes: that of the command, or 128+N if signal N ended it. Otherwise:
       75        not started: the lease was not free (--no-wait, --timeout), or is
-                held by the coordctl lock that runs this one
+                held by an enclosing run of this command
       76        the lease was lost, and the command was stopped
       126, 127  not started: the command is not executable, or was not found
       1 to 4    not started: as for other commands; 3 if there is no such group
