@@ -152,12 +152,19 @@ def record(folder, *names):
     return {f"{folder}/a_{names[0]}-1.dist-info/RECORD": "".join(f"{n}.py,,\n" for n in names)}
 
 
+def project(folder, *markers):
+    return dict.fromkeys([f"{folder}/pyproject.toml", *markers], "")
+
+
 SITE = "site-packages"
 LAYOUTS = {
     # Whether the helper is the application's, the work's folder, its folder and name, other files.
     "beside the work": (True, "app", "app", "aid", {"app/aid.py": VERSIONED, "app/setup.py": ""}),
     "on the path": (True, "app", "common", "aid", {}),
     "same project": (True, "app/bin", "app/src", "aid", {"app/pyproject.toml": ""}),
+    "same repository": (True, "app", "x/src", "aid", project("x", ".git")),
+    "same workspace": (True, "app", "x", "aid", project("x", "uv.lock") | {"x/aid.py": VERSIONED}),
+    "own lock file": (True, "app", "x", "aid", project("x", ".git", "x/uv.lock")),
     "same zip file": (True, "app.zip", "app.zip", "aid", {}),
     "same distribution": (True, SITE, SITE, "aid", record(SITE, "shop", "aid")),
     "same target": (True, "deps", "deps", "aid", record("deps", "shop", "aid")),
@@ -172,6 +179,9 @@ LAYOUTS = {
     "target": (False, "app", "app/x", "aid", record("app/x", "aid")),
     "target beside the work": (False, "app", "app", "aid", record("app", "aid")),
     "editable": (False, "app", "x/src", "aid", {"x/pyproject.toml": ""}),
+    "submodule": (False, "app", "x", "aid", project("x", ".git", "x/.git")),
+    "vendored project": (False, "app", "vendor/x", "aid", project("vendor/x", ".git")),
+    "copied into a repository": (False, "app", "x", "aid", {"x/aid.py": VERSIONED, ".git": ""}),
     "zip file": (False, "app", "x.zip", "aid", {}),
     "vendored folder": (False, "app", "app/vendor", "aid", {}),
     "vendored package": (False, "app", "app", "aid._vendor.pool", {}),

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from functools import lru_cache, partial, partialmethod
 from itertools import chain
-from os.path import isfile, realpath
+from os.path import exists, isfile, realpath
 from pathlib import Path
 from traceback import walk_stack
 from types import CoroutineType, FrameType
@@ -131,14 +131,15 @@ def is_library(module: str, file: str, application: str) -> bool:
     if is_usual_library(module, file) or _installed_with(package, root):
         return True
     project = root.parent if root.name == "src" else root
-    return not any(
-        _root(own).is_relative_to(project) for own in (application, "__main__", "")
-    ) and (
-        bool(re.fullmatch(f"{VENDORED}|deps", root.name))
-        or any(map(isfile, [root, *root.parents]))  # A zip file.
-        or any(isfile(project / name) for name in ("pyproject.toml", "setup.py"))
-        or _has_own_version(package, application)
-    )
+    is_project = any(isfile(project / name) for name in ("pyproject.toml", "setup.py"))
+    is_copy = re.fullmatch(f"{VENDORED}|deps", (project.parent if is_project else root).name)
+    if is_project and not is_copy:  # One repository or workspace may have several projects.
+        marks = (one / name for name in (".git", "uv.lock") for one in (project, *project.parents))
+        project = next((mark.parent for mark in marks if exists(mark)), project)
+    if any(_root(own).is_relative_to(project) for own in (application, "__main__", "")):
+        return False
+    is_zipped = any(map(isfile, [root, *root.parents]))
+    return bool(is_project or is_copy or is_zipped) or _has_own_version(package, application)
 
 
 def _has_own_version(module: str, application: str) -> bool:
