@@ -247,6 +247,16 @@ async def test_either_remedy_lets_a_helper_outlive_the_term(kind, track_work, ca
     assert "to stop the work" not in caplog.text
 
 
+async def test_the_remedy_for_a_coroutine_lets_its_job_outlive_the_term():
+    def start(stack):
+        stack.callback((stop := threading.Event()).set)
+        return contextvars.Context().run(asyncio.create_task, asyncio.to_thread(stop.wait))
+
+    async with promoted(start) as (member, task):
+        await member.demote()
+        assert not task.done()
+
+
 async def test_work_that_stops_what_it_has_started_gets_no_warning(caplog, monkeypatch):
     async def work(grant):
         async with asyncio.TaskGroup() as tasks:

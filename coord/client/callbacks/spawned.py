@@ -21,7 +21,7 @@ POLL_MS = 10
 """How often to check whether everything has ended. Threads and processes do not report that."""
 REMEDY = (
     "If it must outlive the term, start it with contextvars.Context().run(function, *args), "
-    "or pass track_work=False"
+    "where the function for a coroutine is asyncio.create_task, or pass track_work=False"
 )
 GUESSED = (
     "coord takes %s for a library, so a release does not wait for the tasks, threads and processes "
