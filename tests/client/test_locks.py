@@ -476,6 +476,7 @@ async def test_a_lock_decorates_functions(cluster, monkeypatch):
         (coord.lock, blocking),
         (coord.sync.lock, awaited),
         (coord.sync.lock, lambda: (yield)),
+        (coord.sync.lock, contextmanager(lambda: (yield))),
     ):
         with pytest.raises(InvalidArgument, match="cannot decorate"):
             lock("jobs")(function)
@@ -487,6 +488,8 @@ def test_a_minimum_hold_outlasts_the_command():
     assert coordctl("lock", "cron", "--create", "--min-hold", "1h", "--", "true").returncode == 0
     with pytest.raises(LockTimeout, match="minimum hold of 3600000 ms"):
         use("cron", create=True, timeout_ms=0)
+    with pytest.raises(LockTimeout, match="minimum hold"):
+        use("cron", create=True, timeout_ms=1)
     assert use(min_hold_ms=100) < use(timeout_ms=30_000)
     for bad in (-1, "1m", 1 << 40):
         with pytest.raises(InvalidArgument, match="min_hold_ms"):

@@ -121,7 +121,8 @@ def calling_module() -> str:
 
 def check_decorated(function: Callable[..., object], *, is_async: bool) -> None:
     """Raises InvalidArgument if the function's body would run outside the lock."""
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+    layers = function, inspect.unwrap(function)  # `contextmanager` hides a generator.
+    if any(inspect.isgeneratorfunction(one) or inspect.isasyncgenfunction(one) for one in layers):
         problem = "it contains `yield`; take the lock inside it"
     elif inspect.isclass(function) or not callable(function):
         problem = "it is not a function"

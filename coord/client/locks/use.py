@@ -320,7 +320,7 @@ class LockUse:
             text += f"is held by {holder}"
             text += f" after a wait of {request.timeout_ms} ms" if request.timeout_ms else ""
         else:
-            text += "has no holder, but was not granted: "
+            text += "has no holder, but was not granted, as during a minimum hold or a pause: "
             text = refusal or f"{text}see `coordctl explain {shlex.quote(request.group)}`"
         return LockTimeout(text, group=request.group, holder=holder)
 
