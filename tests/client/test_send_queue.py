@@ -147,6 +147,19 @@ def test_a_node_that_has_come_back_gets_members_at_the_next_fault(world):
     assert sum(member.node == "a" for member in world.members) >= 15
 
 
+@pytest.mark.parametrize("returning", range(0, 120, 30))
+def test_so_does_a_node_to_which_a_single_member_has_returned(world, returning):
+    world.frozen = "a"
+    world.run(5)
+    world.frozen = ""
+    world.call_at(world.now + returning * 8, partial(world.members[returning].move, "a"))
+    world.run(5)
+    world.frozen = "b"
+    world.run(5)
+    assert world.primaries == 120
+    assert sum(member.node == "a" for member in world.members) >= 50
+
+
 @pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 48), (44, 30)])
 def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
     world.per_second, world.overloaded = per_second, True

@@ -322,15 +322,14 @@ class SendQueue:
         return min(times, default=(inf, ""))
 
     def _least_used(self, endpoints: Iterable[str]) -> str:
-        """Of those that answer promptly, or did so when they last had members. Otherwise a few
-        faults would gather all members on one node."""
+        """Of those that have not been slow or silent lately. A node with few members is seldom
+        heard, and without it a few faults would gather all members on one node."""
         now_s = self._loop.time()
         counts = (
             (node.members, name)
             for name in endpoints
-            if (node := self._nodes[name]).answer_s < SILENT_S
-            and not self._is_silent(node, now_s)
-            and (node.heard_s > now_s - SILENT_S or not node.members)
+            if not self._is_silent(node := self._nodes[name], now_s)
+            and (node.answer_s < SILENT_S or node.heard_s < now_s - STALLED_S)
         )
         return min(counts, default=(0, ""))[1]
 
