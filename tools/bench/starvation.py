@@ -6,7 +6,6 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from itertools import count
 
 from coord.daemon.local import LocalCluster
 from tools.bench.primaries import JOINING_PER_S, Members
@@ -16,8 +15,9 @@ from tools.bench.report import print_progress
 FIRST_MEMBERS = 100
 TOLERANCE = 8
 """By how many points the load may be above its target."""
-STEPS_MAX = 20
-MEASURE_S = 3
+REMOVALS_MAX = 3
+"""After that many, any load above the target is accepted."""
+MEASURE_S = 4
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
 
@@ -40,26 +40,27 @@ def all_pids(cluster: LocalCluster, members: Members) -> list[int]:
 async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int:
     """Adds or removes members until they and the nodes steadily use this much of a core. Returns
     how much they use, which is less if the system loses roles under the steady load."""
-    await members.add(FIRST_MEMBERS)
-    for step in count(1):
+    if not members.count:
+        await members.add(FIRST_MEMBERS)
+    removals = 0
+    while True:
         await members.settle()
         await members.reconnect()
         lost, used = members.lost, await used_percent(all_pids(cluster, members))
-        if used >= 0.85 * percent:  # A shared host's speed changes from second to second.
-            used = (used + 2 * await used_percent(all_pids(cluster, members), 2 * MEASURE_S)) // 3
         print_progress(f"{members.count} members: {used} % of a core")
         not_above = used <= percent + TOLERANCE or members.count <= FIRST_MEMBERS
-        if members.lost > lost or (used >= percent and (not_above or step >= STEPS_MAX)):
+        if members.lost > lost or (used >= percent and (not_above or removals >= REMOVALS_MAX)):
             break
-        growth = min(2, 0.8 * ((percent + TOLERANCE / 4) / max(used, 1) - 1))
+        removals += used > percent
+        growth = min(2, (percent + TOLERANCE / 4) / max(used, 1) - 1)
         # A join costs as much as 30 heartbeats, and must not itself cause an overload.
         await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
     return used
 
 
-async def used_percent(pids: Sequence[int], seconds: float = MEASURE_S) -> int:
+async def used_percent(pids: Sequence[int]) -> int:
     before_ms, before_s = sum(map(cpu_ms, pids)), time.monotonic()
-    await asyncio.sleep(seconds)
+    await asyncio.sleep(MEASURE_S)
     return round((sum(map(cpu_ms, pids)) - before_ms) / (time.monotonic() - before_s) / 10)
 
 

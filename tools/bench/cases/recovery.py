@@ -6,14 +6,14 @@ frozen, and the leader's syncs take 0.75 s. Then all nodes stall for 4 s. With
 --peers etcd, etcd gets the same faults of one node. --only chooses among the faults.
 
 `starved` puts nodes and members on one core, and adds members until they use 75 % of it (with
---quick, only 100 members). After the same faults, it takes half of the core away. With --rounds, it
-is repeated on new clusters, and reports the worst.
+--quick, only 100 members). It restores that load before each of the same faults, and finally takes
+half of the core away. With --rounds, it is repeated on new clusters, and reports the worst.
 """
 
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, NamedTuple
 
@@ -53,8 +53,8 @@ FAULTS = {
     "leader_slow_syncs": Fault("leader's syncs slow", node_faults.slow_syncs),
 }
 STARVED_ROWS: Mapping[str, tuple[str, Callable[[list[float]], float]]] = {
-    "members": ("primaries", min),
-    "cpu_percent": ("steady load, in % of the core", min),
+    "members": ("fewest primaries", min),
+    "cpu_percent": ("lowest load before a fault, in % of the core", min),
     "roles_lost_joining": ("roles lost while members were added", max),
     "roles_lost": ("roles lost in four faults of one node", max),
     "recover_leases": ("leases until all are primary after a stall", max),
@@ -123,20 +123,31 @@ async def run_starved(
     found: dict[str, Any] = dict.fromkeys(STARVED_ROWS)
     lease_s = system.lease_ms / 1000
     cores = os.sched_getaffinity(0)
+    loads: list[int] = []
+    counts: list[int] = []
     with starvation.on_cores({max(cores)}):
         async with start_nodes(system) as (cluster, stack):
             members = make(cluster, system.lease_ms, stack)
+
+            async def set_load() -> None:
+                """A shared host's speed can halve or double from one fault to the next."""
+                loads.append(await starvation.set_load(cluster, members, percent))
+                counts.append(members.count)
+
             try:
-                found["cpu_percent"] = await starvation.set_load(cluster, members, percent)
+                await starvation.set_load(cluster, members, percent)
                 found["roles_lost_joining"] = lost = members.lost
-                found |= await run_faults(system, cluster, members, list(FAULTS))
+                found |= await run_faults(system, cluster, members, list(FAULTS), set_load)
                 found["roles_lost"] -= lost
                 if isinstance(members, SdkMembers):
+                    await set_load()
                     stall = await run_stall(cluster, members, lease_s)
                     found["recover_leases"] = stall["recover_leases"]
                 await members.reconnect()
                 pids = starvation.all_pids(cluster, members)
                 found["later_cpu_percent"] = await starvation.used_percent(pids)
+                await set_load()
+                pids = starvation.all_pids(cluster, members)
                 since_s = time.monotonic()
                 with starvation.on_cores(cores - {max(cores)} or cores):
                     await starvation.take_half_of_cpu(pids, HALF_CPU_LEASES * lease_s)
@@ -147,7 +158,8 @@ async def run_starved(
                 found["failed"] = error.message
                 if found["roles_lost"] is None:
                     found["roles_lost"] = members.lost
-            found["members"] = members.count
+            found["members"] = min(counts, default=members.count)
+            found |= {"cpu_percent": min(loads, default=None), "cpu_percents": loads}
     print_progress(f"starved: {found}")
     return found
 
@@ -161,7 +173,11 @@ def worst_of(runs: Sequence[Mapping[str, Any]]) -> dict[str, object]:
 
 
 async def run_faults(
-    system: System, cluster: LocalCluster, members: Members, faults: Sequence[str]
+    system: System,
+    cluster: LocalCluster,
+    members: Members,
+    faults: Sequence[str],
+    prepare: Callable[[], Awaitable[None]] | None = None,
 ) -> dict[str, object]:
     """`roles_lost` counts from the first join on, and so also between the faults."""
     trials: dict[str, list[dict[str, int]]] = {}
@@ -169,7 +185,7 @@ async def run_faults(
     await members.settle()
     await asyncio.sleep(lease_s)
     for name in faults:
-        await members.reconnect()
+        await (prepare or members.reconnect)()
         trial = await run_fault(cluster, members, FAULTS[name], lease_s)
         trials.setdefault(name, []).append(trial)
         print_progress(f"lease {lease_s:g} s, {FAULTS[name].title}: {trial}")
