@@ -12,6 +12,7 @@ from coord.agent.membership import GroupMembership
 from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
+from coord.agent.settings import StopMode
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import error_message
 from coord.agent.virtual_ip.keeper import AddressKeeper
@@ -157,8 +158,13 @@ class ProgramRunner:
         log.info("starting the program as %s", context.role)
         # A database stops its own processes. Any that outlive the server must not go on writing.
         tree = not isinstance(self._driver, DatabaseDriver)
+        ordered = settings.program.stop_mode == StopMode.MAIN
         self._pending.program_started()
-        self._monitor(self._processes.run(command, environment, main=True, stop=stop, tree=tree))
+        self._monitor(
+            self._processes.run(
+                command, environment, main=True, stop=stop, tree=tree, ordered=ordered
+            )
+        )
 
     def _monitor(self, process: GuardedProcess) -> None:
         self.process = process

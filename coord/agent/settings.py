@@ -21,6 +21,15 @@ class Run(IntEnum):
     """Only while the member is primary."""
 
 
+class StopMode(IntEnum):
+    """Which of the program's processes get the stop signal first."""
+
+    GROUP = 0
+    """Its whole process group."""
+    MAIN = 1
+    """Its main process, which stops the others."""
+
+
 class CheckKind(IntEnum):
     PROCESS = 0
     """The program's process exists and is not stopped by a signal."""
@@ -68,6 +77,7 @@ class Program:
 
     command: tuple[str, ...] = ()
     run: Run = Run.ALWAYS
+    stop_mode: StopMode = StopMode.GROUP
     stop_signal: signal.Signals = signal.SIGTERM
     stop_timeout_ms: int = 5000
     """From the stop signal to SIGKILL. Shortened if the lease expires earlier."""

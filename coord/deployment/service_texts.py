@@ -70,6 +70,8 @@ def cluster_sections(service: NewService, hosts: list[str]) -> str:
         lines.append("by_progress = true  # Prefer the standby that has the most data.")
     if service.database in ("mariadb", "mysql"):
         lines.append('release_timeout = "1m"  # The time that the server has to stop.')
+    elif not service.member_port:
+        lines.append('release_timeout = "30s"  # Keep it above stop_timeout in the agent files.')
     for host in hosts:
         lines += ["", "[[access]]", f"name = {toml(service.paths.identity(host))}"]
         lines += ['role = "member"', f"groups = {toml([service.name])}"]
@@ -113,6 +115,10 @@ def agent_file(
 def _program(service: NewService, address: str) -> list[str]:
     lines = ["[process]", f"command = {toml(shlex.join(service.command))}"]
     lines.append('run = "primary"  # Nothing runs on a standby.')
+    lines.append('stop_mode = "main"  # The program stops its own workers.')
+    # Callers wait while a server stops. A program without a port may take longer for its tasks.
+    timeout = "8s" if address else "25s"
+    lines.append(f'stop_timeout = "{timeout}"  # Keep it below release_timeout of the group.')
     if service.http_check:
         url = f"http://{address}{service.http_check}"
         lines += ["", "[[check]]", 'kind = "http"', f"url = {toml(url)}"]

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
-from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run, VirtualIp
+from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run, StopMode, VirtualIp
 from coord.agent.timeouts import DefaultMs
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
@@ -205,6 +205,7 @@ def _read_program(
     program = Program(
         command=command,
         run=table.choice("run", Run.ALWAYS),
+        stop_mode=table.choice("stop_mode", StopMode.GROUP),
         stop_signal=number,
         stop_timeout_ms=table.duration("stop_timeout", default.stop_timeout_ms),
         start_timeout_ms=table.duration(
@@ -213,6 +214,8 @@ def _read_program(
         restarts=table.integer("restarts", 3, most=1000),
         within_ms=table.duration("within", 60_000, least_ms=1000),
     )
+    if is_database and program.stop_mode != StopMode.GROUP:
+        table.error("stop_mode", "does not apply to a database server: remove it")
     table.finish()
     return program
 

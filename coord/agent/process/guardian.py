@@ -16,7 +16,8 @@ The guardian runs without site-packages. It keeps running during an upgrade, so 
 protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
 
     -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms],
-        "tree": bool}        see `jobs.Job.tree`. Older guardians ignore the key.
+        "tree": bool, "ordered": bool}
+          see `jobs.Job` for the last two keys, which older guardians ignore
     -> {"stop": ID}          send the stop signal, then SIGKILL after `ms`
     -> {"signal": ID, "number": N}
           forward a signal. If the first process then exits, the others get `ms` to stop. Older
@@ -55,7 +56,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from coord.agent.process import procfs
+from coord.agent.process import procfs, stop_order
 from coord.agent.process.cgroup import Cgroup
 from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.jobs import Jobs
@@ -231,7 +232,7 @@ class Guardian:
                 self._cgroup.enter()
             reset_signals()
             if not (main and self._stdin):
-                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                os.dup2(os.open(os.devnull, stop_order.STDIN_FLAGS), 0)
             if not main:
                 for number, pipe in enumerate(self._hook_output, 1):
                     os.dup2(pipe, number)
@@ -245,9 +246,9 @@ class Guardian:
     def signal_group(self, pid: int, number: int) -> None:
         signal_group(pid, number)
 
-    def kill(self, pid: int) -> None:
+    def kill(self, pid: int, number: int = signal.SIGKILL) -> None:
         with suppress(OSError):
-            os.kill(pid, signal.SIGKILL)
+            os.kill(pid, number)
 
     def kill_cgroup(self) -> None:
         self._cgroup.kill()
@@ -264,6 +265,13 @@ class Guardian:
 
     def adopted_groups(self, running: Container[int]) -> list[int]:
         return procfs.child_groups(running)
+
+    def next_to_stop(
+        self, hooks: Container[int], signalled: Container[int], number: int
+    ) -> list[int]:
+        with suppress(MemoryError):
+            return stop_order.next_to_stop(procfs.children_outside(hooks), signalled, number)
+        return []
 
     def send(self, event: dict[str, object]) -> None:
         if self._agent is not None:

@@ -91,6 +91,10 @@ class GuardianClient:
         self.guardian = 0
         """The guardian's pid."""
 
+    def stops_in_order(self) -> bool:
+        """False for a guardian of an earlier release, which a reload does not replace."""
+        return self._version >= 3
+
     async def open(self) -> Handoff | None:
         """Connects. Returns the previous agent's state, if there is a session to take over."""
         reader, stored = await self._open()
@@ -133,12 +137,14 @@ class GuardianClient:
         spared: bool = False,
         stop: tuple[int, int] = (signal.SIGKILL, 0),
         tree: bool = False,
+        ordered: bool = False,
     ) -> GuardedProcess:
         """Starts a process.
 
         `main`: it counts as ended only when all of its descendants have exited. `spared`: it is
         exempt from the kill deadline. `stop`: the stop signal, and the ms until SIGKILL. `tree`:
-        `stop` also applies to the descendants that outlive the first process.
+        `stop` also applies to the descendants that outlive the first process. `ordered`: they get
+        the signal as `stop_order` says, and not with their process group.
         """
         process = GuardedProcess(next(self._ids), spared=spared)
         self._running[process.name] = process
@@ -150,6 +156,7 @@ class GuardianClient:
             spared=spared,
             stop=stop,
             tree=tree,
+            ordered=ordered,
         )
         return process
 

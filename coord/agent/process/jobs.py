@@ -13,9 +13,9 @@ from typing import Any, Protocol
 from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
 from coord.core.pauses import HostOffset
 
-VERSION = 2
+VERSION = 3
 """The protocol version. Version 1 guardians, which send none, write to their log between killing a
-hung agent and killing the program."""
+hung agent and killing the program. Version 3 has added `Job.ordered`."""
 RETRY_MS = 5
 """The poll interval while processes are being killed, because they may fork meanwhile."""
 ADOPTED_MS = 50
@@ -43,7 +43,7 @@ class JobHost(Protocol):
 
     def signal_group(self, pid: int, number: int) -> None: ...
 
-    def kill(self, pid: int) -> None: ...
+    def kill(self, pid: int, number: int = signal.SIGKILL) -> None: ...
 
     def kill_cgroup(self) -> None: ...
 
@@ -55,6 +55,11 @@ class JobHost(Protocol):
 
     def adopted_groups(self, running: Container[int]) -> list[int]:
         """The process groups of all children but `running`, as far as they are known."""
+
+    def next_to_stop(
+        self, hooks: Container[int], signalled: Container[int], number: int
+    ) -> list[int]:
+        """See `stop_order`. Leaves out the process groups `hooks`, and may be incomplete."""
 
     def send(self, event: dict[str, object]) -> None:
         """Sends an event to the agent, if one is connected."""
@@ -77,8 +82,14 @@ class Job:
     tree: bool = False
     """All of its processes get the stop signal and the stop timeout. Otherwise the others are
     killed as soon as the first one has exited."""
+    ordered: bool = False
+    """The stop signal goes to single processes of the tree, so that each can stop its children."""
     signalled: set[int] = field(default_factory=set)
-    """The process groups that have been asked to stop."""
+    """The process groups, or if `ordered` the processes, that have been asked to stop."""
+    program: str = ""
+    """For the log."""
+    killed: bool = False
+    """It has outlasted its stop timeout or the kill deadline."""
     kill_at_ns: int | None = None
     result: str = ""
     """The exit status of its first process; empty while that runs."""
@@ -246,10 +257,29 @@ class Jobs:
         self._leftovers = left != []
         if main in overdue or left is None or (expired and left):
             host.kill_cgroup()
+        if main is not None and main in overdue and (left or not main.result):
+            self._log_kill(main, expired=expired)
+
+    def _log_kill(self, job: Job, *, expired: bool) -> None:
+        if job.killed or job.signal == signal.SIGKILL:
+            return
+        job.killed = True
+        if expired:
+            why = (
+                "the lease is about to end; a stop must fit into the group's release_timeout in a "
+                "planned move, and into 15 % of its lease otherwise"
+            )
+        else:
+            why = (
+                f"it did not stop within {job.stop_timeout_ms} ms of "
+                f"{signal.Signals(job.signal).name}; if it needs longer, raise its stop timeout"
+            )
+        self._host.log(f"{job.program} (pid {job.pid}) was killed with SIGKILL, because {why}")
 
     def _run(self, message: dict[str, Any]) -> None:
         job = Job(message["run"], 0, message["main"], message["spared"], *message["stop"])
         job.tree = message.get("tree", False) and job.main and job.signal != signal.SIGKILL
+        job.ordered, job.program = job.tree and message.get("ordered", False), message["argv"][0]
         self._last_id = max(self._last_id, job.name)
         if not job.spared:
             if self._due().kill_program:
@@ -271,7 +301,10 @@ class Jobs:
 
     def _stop(self, job: Job) -> None:
         if job.kill_at_ns is None and not job.result:
-            self._signal(job, job.pid, job.signal)
+            if job.ordered:
+                self._signal_in_order(job)
+            else:
+                self._signal(job, job.pid, job.signal)
             job.kill_at_ns = self._after(job.stop_timeout_ms)
 
     def _forward(self, job: Job, number: int) -> None:
@@ -285,6 +318,15 @@ class Jobs:
         self._host.signal_group(group, signal.SIGCONT)
         job.signalled.add(group)
 
+    def _signal_in_order(self, job: Job) -> None:
+        hooks = {other.pid for other in self._jobs.values() if not (other.main or other.result)}
+        due = self._host.next_to_stop(hooks, job.signalled, job.signal)
+        for pid in due if job.result else (job.pid, *due):  # The first one needs no /proc.
+            if pid not in job.signalled:
+                job.signalled.add(pid)
+                self._host.kill(pid, job.signal)
+                self._host.signal_group(pid, signal.SIGCONT)
+
     def _stopping_tree(self) -> Job | None:
         jobs = self._jobs.values()
         return next((job for job in jobs if job.tree and job.kill_at_ns is not None), None)
@@ -294,6 +336,9 @@ class Jobs:
         lost their parent. A process that still has its parent is left to it, because servers stop
         their workers in a particular order."""
         if (main := self._stopping_tree()) is None:
+            return
+        if main.ordered:
+            self._signal_in_order(main)
             return
         running = {job.pid for job in self._jobs.values() if not job.result}
         groups = set(self._host.adopted_groups(running)) - running

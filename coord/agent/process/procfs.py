@@ -93,6 +93,24 @@ def child_groups(running: Container[int]) -> list[int]:
     return [group for group in groups if group != os.getpgrp()]
 
 
+def children_outside(groups: Container[int]) -> list[int]:
+    """This process's children that are in none of these process groups. May be incomplete."""
+    with suppress(OSError, MemoryError):
+        return [pid for pid in _own_children() if not (pid in groups or os.getpgid(pid) in groups)]
+    return []
+
+
+def children(pid: int) -> list[int]:
+    """May be incomplete."""
+    found: list[int] = []
+    with suppress(OSError):
+        _check_namespace()
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with open(f"/proc/{pid}/task/{thread}/children", "rb") as listed:
+                found.extend(int(child) for child in listed.read().split())
+    return found
+
+
 def kill_tree(root: int) -> None:
     """Kills a guardian that has failed to act, and all descendants that can be found."""
     for pid in _with_descendants([root]):
@@ -132,11 +150,7 @@ def _scan_for_children() -> set[int]:
 def _with_descendants(roots: Iterable[int]) -> list[int]:
     found = list(roots)
     for pid in found:
-        with suppress(OSError):
-            _check_namespace()
-            for thread in os.listdir(f"/proc/{pid}/task"):
-                with open(f"/proc/{pid}/task/{thread}/children", "rb") as children:
-                    found.extend(int(child) for child in children.read().split())
+        found.extend(children(pid))
     return found
 
 

@@ -13,7 +13,7 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.settings import Hooks, Identity, Program, Run
+from coord.agent.settings import Hooks, Identity, Program, Run, StopMode
 from coord.client.shared_connection import SharedConnection
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.cluster.member import HEALTH, SimMember
@@ -173,6 +173,7 @@ class SimAgent(SimMember):
         rng = self.rng.child("settings")
         run, on_promote, on_demote = rng.one_of(self.setups)
         timeout_ms = int(rng.one_of([100, 1000, 5000]) * self.time_scale)
+        mode = StopMode.MAIN if on_promote else StopMode.GROUP
         return MemberConfig(
             member=Identity(
                 group=self.group,
@@ -182,7 +183,7 @@ class SimAgent(SimMember):
                 priority=self.priority,
                 nofailover=self.nofailover,
             ),
-            program=Program(command=(PROGRAM,), run=run, stop_timeout_ms=timeout_ms),
+            program=Program(command=(PROGRAM,), run=run, stop_mode=mode, stop_timeout_ms=timeout_ms),
             checks=(),
             hooks=Hooks(on_promote=on_promote, on_demote=on_demote, timeout_ms=2 * timeout_ms),
             state=Path(),

@@ -143,9 +143,9 @@ class SimGuardian:
     def signal_group(self, pid: int, number: int) -> None:
         self._programs.signal(pid, number)
 
-    def kill(self, pid: int) -> None:
+    def kill(self, pid: int, number: int = signal.SIGKILL) -> None:
         if pid in self._programs.children:
-            self._programs.signal(pid, signal.SIGKILL)
+            self._programs.signal(pid, number)
         else:
             self._member.kernel.kill(pid)
 
@@ -165,6 +165,13 @@ class SimGuardian:
 
     def adopted_groups(self, running: Container[int]) -> list[int]:
         return self.orphans(running) or []
+
+    def next_to_stop(
+        self, hooks: Container[int], signalled: Container[int], number: int
+    ) -> list[int]:
+        programs = self._programs
+        due = (pid for pid in self.orphans(hooks) or () if pid not in signalled)
+        return [pid for pid in due if programs.parents.get(pid) not in programs.children]
 
     def send(self, event: dict[str, object]) -> None:
         if (link := self._link) is not None:

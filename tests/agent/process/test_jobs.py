@@ -129,3 +129,25 @@ def test_after_a_pause_the_agent_gets_time_to_renew_before_it_counts_as_hung(hos
         host.now.return_value = (DEADLINE_NS - left_ms * NS_PER_MS,) * 2
         jobs.step()
         assert host.kill.called == is_killed
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+@pytest.mark.parametrize(("timeout_ms", "why"), [(300, "300 ms of SIGTERM"), (5000, "the lease")])
+def test_a_kill_at_a_time_limit_is_logged_once(host, ordered, timeout_ms, why):
+    host.next_to_stop.return_value = []
+    stop = [signal.SIGTERM, timeout_ms]
+    jobs = stop_with_a_surviving_worker(host, tree=True, ordered=ordered, stop=stop)
+    host.log.assert_not_called()
+    host.now.return_value = (min(timeout_ms * NS_PER_MS, DEADLINE_NS),) * 2
+    jobs.step()
+    jobs.step()
+    host.kill.assert_called_with(WORKER)
+    host.log.assert_called_once()
+    assert why in host.log.call_args.args[0]
+
+
+def test_no_kill_is_logged_for_a_program_that_has_stopped_by_then(host):
+    jobs = stop_with_a_surviving_worker(host, tree=True)
+    host.now.return_value, host.orphans.return_value = (DEADLINE_NS,) * 2, []
+    jobs.step()
+    host.log.assert_not_called()
