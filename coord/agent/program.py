@@ -7,6 +7,7 @@ from typing import Final
 from coord.agent.actions import Apply, Grant, RoleChange
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
+from coord.agent.exit_causes import ended_by_itself, find_cause
 from coord.agent.health.checks import Checks
 from coord.agent.membership import GroupMembership
 from coord.agent.pending_settings import PendingSettings
@@ -14,7 +15,7 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
 from coord.agent.supervisor import Phase, Supervisor
-from coord.agent.tasks import error_message
+from coord.agent.tasks import BackgroundTasks, error_message
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
@@ -55,6 +56,7 @@ class ProgramRunner:
         self.process: GuardedProcess | None = None
         self.waiting = ""
         """Why the driver's last call has to be repeated."""
+        self._tasks = BackgroundTasks()
         self._preparing: asyncio.Future[None] | None = None
         self._role_change: asyncio.Future[None] | None = None
         self._cleanup_grant: Grant | None = None
@@ -178,7 +180,19 @@ class ProgramRunner:
             self.process = None
             self._checks.stop()
             self._pending.program_started()
-            self._apply(self._supervisor.exited(self._now(), done.result().text))
+            status = done.result()
+            if ended_by_itself(status) and self._supervisor.may_fail_to_start(self._now()):
+                self._tasks.start(explain(status))
+            else:
+                self._apply(self._supervisor.exited(self._now(), status.text))
+
+        async def explain(status: ExitStatus) -> None:
+            cause = None
+            try:
+                cause = await find_cause(self._settings, status)
+            except Exception:
+                log.exception("cannot tell why the program has ended")
+            self._apply(self._supervisor.exited(self._now(), status.text, cause=cause))
 
         process.pid.add_done_callback(started)
         process.ended.add_done_callback(ended)

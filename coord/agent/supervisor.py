@@ -24,6 +24,9 @@ The rules:
 6. While the group is paused, a failed check or a missed start timeout is only reported.
 7. Virtual IPs are added when the program is promoted, and removed after its work has stopped, so
    that it can finish its requests. If the lease is running out, they are removed at once.
+8. If a program that runs only on the primary repeatedly fails to start, other members may have the
+   same fault. So the member reports itself failed as for a late start, and goes on trying. If it
+   loses the slot, it stays failed for a while, unless the slot has no owner.
 
 After each event, `_reconcile` compares the desired state with the actual state and takes the next
 step. There are no per-event sequences that an unexpected event could interrupt.
@@ -49,6 +52,7 @@ from coord.agent.actions import (
     UpdateAddresses,
     WriteLog,
 )
+from coord.agent.failed_starts import ExitCause, FailedStarts, is_failed_start
 from coord.core.pauses import Interruption
 from coord.interfaces import MemberMs
 
@@ -201,6 +205,11 @@ class Supervisor:
         self._failures = 0
         """Consecutive failures, with less than `within_ms` between them."""
         self._resume_ms = MemberMs(0)
+        self._failed_starts = FailedStarts()
+        self._backoff_until_ms = MemberMs(0)
+        """See rule 8."""
+        self._inherited = False
+        """The program was ready under the previous agent."""
         self._health = {name: _CheckState() for name in rules.checks}
         self._restart_reason = ""
         """Why the program is being restarted; empty once it is ready again."""
@@ -287,8 +296,13 @@ class Supervisor:
         return self.problem or self._reported_failure
 
     def is_steady(self, now: MemberMs) -> bool:
-        """Whether the program is ready, and has run for UNHEALTHY_MS."""
-        return self.phase == Phase.READY and now >= self._started_ms + UNHEALTHY_MS
+        """Whether the program is ready, and has run for long enough to count as started."""
+        return self.phase == Phase.READY and now >= self._started_ms + self._failed_starts.steady_ms
+
+    def may_fail_to_start(self, now: MemberMs) -> bool:
+        """Whether `exited` should be given a cause. A database's driver explains its own faults."""
+        running = self.phase in (Phase.STARTING, Phase.READY) and not self._inherited
+        return running and now < self._start_deadline_ms() and not self.rules.has_data
 
     def tolerated_checks(self) -> dict[str, str]:
         """The unhealthy checks that had no consequence because of a pause, each with its cause."""
@@ -311,7 +325,7 @@ class Supervisor:
             self._start_deadline_ms(),
         ]
         if self.problem:
-            times.append(self._started_ms + UNHEALTHY_MS)
+            times += [self._started_ms + self._failed_starts.steady_ms, self._backoff_until_ms]
         return min((at_ms for at_ms in times if at_ms > now), default=None)
 
     # ---- handoff between agents ----
@@ -357,7 +371,7 @@ class Supervisor:
         if handoff.began:
             self.phase = Phase.READY if handoff.ready else Phase.STARTING
             self._serving, self._followed = handoff.serving, handoff.followed
-            self._spawned, self._started_ms = True, now
+            self._spawned, self._started_ms, self._inherited = True, now, handoff.ready
             self._awaited_ms = None if handoff.ready else now
         for name, rule in self.rules.checks.items():
             self._health[name].good = rule.host or handoff.ready
@@ -452,24 +466,32 @@ class Supervisor:
 
     def restart_on_request(self, now: MemberMs, reason: str) -> list[Action]:
         """An operator requests a restart. That also ends the delay after a failure."""
-        self._resume_ms = min(self._resume_ms, now)
+        self._resume_ms, self._backoff_until_ms = min(self._resume_ms, now), now
         return self.restart(now, reason)
 
-    def exited(self, now: MemberMs, result: str, *, retry: bool = False) -> list[Action]:
+    def exited(
+        self, now: MemberMs, result: str, *, retry: bool = False, cause: ExitCause | None = None
+    ) -> list[Action]:
         """All of the program's processes have exited. `retry`: it could not be started, through no
-        fault of its own."""
+        fault of its own. `cause`: it has exited by itself, and `may_fail_to_start` was true."""
+        ready, ran_ms = self.phase == Phase.READY, now - self._started_ms
+        has_checks = any(not rule.host for rule in self.rules.checks.values())
         expected = self.phase == Phase.STOPPING or self._desired_grant(now) != self.active_grant
         expected = expected or self._releasing
         if retry and not expected:
             self._retry_ms = now + RETRY_MS
         self.phase, self._serving, self._followed = Phase.DOWN, False, None
-        self._overdue = False
+        self._overdue = self._inherited = False
         for name, rule in self.rules.checks.items():
             if not rule.host:
                 self._health[name].tolerated, self._health[name].bad = "", False
-        actions = (
-            [] if expected or retry else self._handle_failure(now, f"the program ended: {result}")
-        )
+        reason = f"the program ended: {result}"
+        if expected or retry:
+            actions = []
+        elif cause and is_failed_start(cause, ran_ms, ready=ready, has_checks=has_checks):
+            actions = self._handle_failed_start(now, f"{reason}; {cause.text}", ran_ms * ready)
+        else:
+            actions = self._handle_failure(now, reason)
         return actions + self._reconcile(now)
 
     def checked(self, now: MemberMs, name: str, good: bool, detail: str = "") -> list[Action]:
@@ -604,6 +626,8 @@ class Supervisor:
     def _reconcile(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = []
         late = self._spawned and now >= self._start_deadline_ms()
+        if self.phase == Phase.READY and late and self._failed_starts.count:
+            self._failed_starts = FailedStarts()
         if self.phase == Phase.STARTING and late:
             reason = self._describe_late_start()
             if not self.paused:
@@ -651,7 +675,7 @@ class Supervisor:
         if self.phase == Phase.STOPPING:
             return []
         if self.active_grant is not None and (self.active_grant != desired or self._releasing):
-            return self._release()
+            return self._release(now)
         if self._revoked is not None:  # The branch above has stopped all work under it.
             self._revoked = None
             return [Stopped()]
@@ -664,7 +688,7 @@ class Supervisor:
             return self._stop("the agent is stopping")
         return self._bring_up(now)
 
-    def _release(self) -> list[Action]:
+    def _release(self, now: MemberMs) -> list[Action]:
         """Stops the work under a grant that has ended (rules 3 and 5)."""
         self._releasing = True
         if self._demotion_due:
@@ -687,6 +711,10 @@ class Supervisor:
         if not self.rules.always:
             self._restart_reason = ""
             self._awaited_ms, self._late = None, ""
+            if self.problem and self._failed_starts.repeated:
+                self._backoff_until_ms = now + self._failed_starts.next_backoff_ms()
+                # It takes a moment until the next owner is known.
+                self._resume_ms = now + UNHEALTHY_MS
         return [SetKillDeadline(None)]
 
     def _bring_up(self, now: MemberMs) -> list[Action]:
@@ -703,10 +731,13 @@ class Supervisor:
             self._prepared = self.active_grant
             for name, rule in self.rules.checks.items():
                 if not rule.host:
-                    self._health[name] = _CheckState()
+                    logged = self._health[name].logged if self._failed_starts.count else set()
+                    self._health[name] = _CheckState(logged=logged)
             return [Start(self.active_grant)]
         if self.problem and self._recovered(now):
-            self.problem = ""
+            self.problem, self._backoff_until_ms = "", now
+            if self.is_steady(now):
+                self._failed_starts = FailedStarts()
             return [ReportHealth(True)]
         if self.phase != Phase.READY or not self._joined:
             return []
@@ -735,11 +766,13 @@ class Supervisor:
         return [UpdateAddresses()]
 
     def _recovered(self, now: MemberMs) -> bool:
-        """Whether the member may be promoted again. A program that always runs must first have been
-        stable for UNHEALTHY_MS."""
+        """Whether the member may be promoted again. A program that always runs, or that could not
+        start, must first be steady."""
         if any(health.bad for health in self._health.values()):
             return False
-        return self.is_steady(now) or not self.rules.always
+        if self.rules.always or (self.active_grant and self._failed_starts.repeated):
+            return self.is_steady(now)
+        return now >= self._backoff_until_ms or not self._primary
 
     def _stop(self, reason: str) -> list[Action]:
         if self.phase in (Phase.DOWN, Phase.STOPPING):
@@ -763,8 +796,30 @@ class Supervisor:
             return self._step_down(reason)
         return [*self._handle_failure(now, reason), *self._stop(reason)]
 
+    def _handle_failed_start(self, now: MemberMs, reason: str, ready_ms: int) -> list[Action]:
+        """Rule 8. A reason is logged only when it changes."""
+        starts, had_problem = self._failed_starts, bool(self.problem)
+        is_known = reason == starts.reason
+        starts.add(reason, ready_ms)
+        actions = self._restart_or_step_down(now, reason)
+        if starts.repeated and not self.rules.always:
+            actions = [action for action in actions if not isinstance(action, StepDown)]
+        if is_known:
+            actions = [action for action in actions if not isinstance(action, WriteLog)]
+            if self.problem and not had_problem:
+                text = f"{self._describe_budget()}; this member reports itself failed and backs off"
+                actions.append(WriteLog(text, is_error=True))
+        return actions
+
     def _handle_failure(self, now: MemberMs, reason: str) -> list[Action]:
-        """Rule 4: restart in place, or step down."""
+        self._failed_starts = FailedStarts()
+        return self._restart_or_step_down(now, reason)
+
+    def _describe_budget(self) -> str:
+        return f"{self.rules.restarts} restarts in place are used up"
+
+    def _restart_or_step_down(self, now: MemberMs, reason: str) -> list[Action]:
+        """Rule 4."""
         self._restart_reason = reason
         self._note_late(now, reason)
         over_budget = self._count_failure(now) - self.rules.restarts
@@ -774,7 +829,7 @@ class Supervisor:
             which = f"restart {self._failures} of {self.rules.restarts}"
             return [WriteLog(f"{reason}; {which}", is_error=True)]
         self._resume_ms = now + min(UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS)
-        return self._step_down(f"{reason}; {self.rules.restarts} restarts in place are used up")
+        return self._step_down(f"{reason}; {self._describe_budget()}")
 
     def _note_late(self, now: MemberMs, reason: str) -> None:
         """Starts that end early add up. After a pause, the program gets one more full start."""

@@ -20,6 +20,7 @@ from coord.agent.actions import (
     Stopped,
     WriteLog,
 )
+from coord.agent.failed_starts import ExitCause
 from coord.agent.supervisor import (
     ADDRESS_CHECK,
     CheckRule,
@@ -313,6 +314,61 @@ def test_starts_that_end_early_add_up_to_a_late_one():
         harness.exit()
         harness.do("started")
         assert reports(harness) == expected
+
+
+def pass_time(harness, ms):
+    for _ in range(ms // 100):
+        harness.now += 100
+        harness.renew()
+
+
+def fail_starts(harness, count, ran_ms=0, observed=True):
+    for _ in range(count):
+        while not harness.alive:
+            pass_time(harness, 100)
+        harness.do("started")
+        for name in harness.supervisor.rules.checks:
+            harness.do("checked", name, True)
+        pass_time(harness, ran_ms)
+        harness.alive = False
+        harness.do("exited", "exit code 1", cause=ExitCause("the port is taken", observed))
+
+
+@pytest.mark.parametrize("always", [False, True])
+@pytest.mark.parametrize("ran_ms", [0, 4000])
+def test_a_program_that_cannot_start_is_explained_once_and_failed_until_it_runs(always, ran_ms):
+    harness = primary(always=always, checks={"tcp": CheckRule()})
+    fail_starts(harness, 10, ran_ms)
+    assert (StepDown(0) in harness.done) == always
+    assert set(reports(harness)) == {False}
+    assert sum("taken" in one.text for one in harness.done if isinstance(one, WriteLog)) == 1
+    assert "taken" in harness.supervisor.not_serving
+    pass_time(harness, 30_000)
+    harness.do("started")
+    harness.do("checked", "tcp", True)
+    pass_time(harness, 1000 + 2 * ran_ms)
+    assert reports(harness)[-1]
+
+
+@pytest.mark.parametrize(("owner", "waits_s"), [("b", [30, 60, 120, 120]), ("", [1, 1])])
+def test_a_member_that_could_not_start_backs_off_while_another_has_the_slot(owner, waits_s):
+    harness = primary(always=False)
+    for term, wait_s in enumerate(waits_s, 1):
+        fail_starts(harness, 4)
+        harness.do("demoted", Grant(0, term))
+        harness.do("follow", owner)
+        pass_time(harness, 1000 * wait_s - 100)
+        assert not reports(harness)[-1]
+        pass_time(harness, 100)
+        assert reports(harness)[-1]
+        assert harness.do("promoted", Grant(0, term + 1)) == [Start(Grant(0, term + 1))]
+
+
+@pytest.mark.parametrize(("restarts", "ran_ms"), [(0, 0), (3, 2000)])
+def test_a_single_exit_and_crashes_of_a_working_program_cause_a_step_down(restarts, ran_ms):
+    harness = primary(always=False, restarts=restarts, checks={"tcp": CheckRule()})
+    fail_starts(harness, restarts + 1, ran_ms, observed=False)
+    assert StepDown(0) in harness.done
 
 
 def test_a_late_database_is_only_restarted():

@@ -22,10 +22,12 @@ class ExitStatus:
     """For messages, such as "exit code 1" or "killed by SIGTERM"."""
     code: int | None = None
     """As a shell reports it. None if the process was not started, or its end was not seen."""
+    left_processes: bool = False
+    """Other processes outlived the first one, and were killed. Older guardians do not say."""
 
     @classmethod
-    def parse(cls, text: str) -> Self:
-        return cls(text, _SHELL_CODES.get(text))
+    def parse(cls, text: str, *, left_processes: bool = False) -> Self:
+        return cls(text, _SHELL_CODES.get(text), left_processes)
 
     @property
     def succeeded(self) -> bool:

@@ -39,7 +39,7 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
           program's exit status ("how") and the highest ID so far ("last")
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
-    <- {"ended": ID, "how": "exit code 1"}
+    <- {"ended": ID, "how": "exit code 1", "left": bool}     see `ExitStatus`; "left" is optional
 
 The "main" program counts as ended only when all of its descendants have exited. "spared" processes
 are demotion hooks: the deadline neither kills them nor prevents them from starting.

@@ -302,7 +302,8 @@ class GuardianClient:
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
             case {"ended": int(name), "how": str(result)} if name in self._running:
-                _mark_ended(self._running.pop(name), ExitStatus.parse(result))
+                status = ExitStatus.parse(result, left_processes=bool(event.get("left")))
+                _mark_ended(self._running.pop(name), status)
 
 
 def _mark_ended(process: GuardedProcess, result: ExitStatus) -> None:

@@ -90,6 +90,8 @@ class Job:
     """For the log."""
     killed: bool = False
     """It has outlasted its stop timeout or the kill deadline."""
+    left_processes: bool = False
+    """Others have outlived its first process, and were killed."""
     kill_at_ns: int | None = None
     result: str = ""
     """The exit status of its first process; empty while that runs."""
@@ -207,7 +209,7 @@ class Jobs:
             if job.result and not (job.main and (self._leftovers or self._draining)):
                 del self._jobs[job.name]
                 self._last_result = job.result if job.main else self._last_result
-                self._host.send({"ended": job.name, "how": job.result})
+                self._host.send({"ended": job.name, "how": job.result, "left": job.left_processes})
         ended = not self._leftovers and all(job.spared for job in self._jobs.values())
         if ended and (due.kill_program or self.abandoned):
             self._run_cleanup()
@@ -257,6 +259,8 @@ class Jobs:
         self._leftovers = left != []
         if main in overdue or left is None or (expired and left):
             host.kill_cgroup()
+        if main is not None and main.result and left:
+            main.left_processes = True
         if main is not None and main in overdue and (left or not main.result):
             self._log_kill(main, expired=expired)
 

@@ -255,11 +255,18 @@ def _replace_unhealthy(view: View, group: Group) -> Plan:
         return None, None
     if _is_uncertain(view, healthier[0]):
         return None, RECHECK_MS
-    health = "failed" if report.health > 1 else "degraded"
-    detail = f": {report.detail}" if report.detail else ""
-    reason = f"{owner.member} reports itself {health}{detail}"
+    reason = _describe_bad_health(view, owner.handle)
     to = healthier[0].session.member
     return _request_release(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [to]), None
+
+
+def _describe_bad_health(view: View, owner: Handle) -> str:
+    report = view.reports.get(owner, NO_REPORT)
+    if report.health == HEALTHY:
+        return ""
+    health = "failed" if report.health > 1 else "degraded"
+    detail = f": {report.detail}" if report.detail else ""
+    return f"{view.state.sessions[owner].member} reports itself {health}{detail}"
 
 
 def _failback(
@@ -324,11 +331,13 @@ def _rebalance(view: View, group: Group) -> Plan:
         moves = rebalance(slots_of, recipients)[: _round_size(group)]
     if not moves:
         return None, RECHECK_MS if len(ready) < len(healthy) else None
+    owners = {group.slots[slot].owner for slot, _ in moves}
+    bad_health = _describe_bad_health(view, owners.pop()) if len(owners) == 1 else ""
     return _request_release(
         view,
         group,
         [slot for slot, _ in moves],
         Cause.REBALANCED,
-        "slots are rebalanced by weight",
+        bad_health or "slots are rebalanced by weight",
         [view.state.sessions[to].member for _, to in moves],
     ), None
