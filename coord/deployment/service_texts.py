@@ -116,6 +116,8 @@ def _program(service: NewService, address: str) -> list[str]:
     lines = ["[process]", f"command = {toml(shlex.join(service.command))}"]
     lines.append('run = "primary"  # Nothing runs on a standby.')
     lines.append('stop_mode = "main"  # The program stops its own workers.')
+    if service.command[0].rpartition("/")[2] == "nginx":
+        lines.append('stop_signal = "QUIT"  # With TERM, nginx cuts off its requests.')
     # Callers wait while a server stops. A program without a port may take longer for its tasks.
     timeout = "8s" if address else "25s"
     lines.append(f'stop_timeout = "{timeout}"  # Keep it below release_timeout of the group.')

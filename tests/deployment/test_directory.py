@@ -139,6 +139,17 @@ def test_a_service_is_appended_to_the_users_text(shop):
 
 
 @pytest.mark.parametrize(
+    ("arguments", "stop_signal"), [("-- celery", None), ("--port 81 -- /usr/sbin/nginx", "QUIT")]
+)
+def test_a_program_stops_in_its_own_way_within_a_planned_move(shop, arguments, stop_signal):
+    coordctl(shop, f"service add job --host u@10.0.0.9 {arguments}")
+    process = tomllib.loads(load(shop).hosts[-1].units[0].files[0].content.decode())["process"]
+    group = tomllib.loads((shop / "cluster.toml").read_text())["group"][-1]
+    assert (process["stop_mode"], process.get("stop_signal")) == ("main", stop_signal)
+    assert int(process["stop_timeout"][:-1]) < int(group.get("release_timeout", "10s")[:-1])
+
+
+@pytest.mark.parametrize(
     ("arguments", "message"),
     [
         (WEB, "already has a group"),
