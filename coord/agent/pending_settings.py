@@ -39,7 +39,12 @@ def fixed_settings(settings: MemberConfig) -> dict[str, str]:
 
 
 class PendingSettings:
-    def __init__(self, configured: Mapping[str, str], inherited: Mapping[str, Any] | None, guardian_has_stop_mode: Callable[[], bool] = lambda: True) -> None:
+    def __init__(
+        self,
+        configured: Mapping[str, str],
+        inherited: Mapping[str, Any] | None,
+        guardian_has_stop_mode: Callable[[], bool] = lambda: True,
+    ) -> None:
         """`inherited` is the previous agent's `to_json`. An older release hands over none."""
         self._configured = configured
         self._session: str = inherited["session"] if inherited else ""

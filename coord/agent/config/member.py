@@ -14,7 +14,17 @@ from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
-from coord.agent.settings import About, Check, CheckKind, Hooks, Identity, Program, Run, StopMode, VirtualIp
+from coord.agent.settings import (
+    About,
+    Check,
+    CheckKind,
+    Hooks,
+    Identity,
+    Program,
+    Run,
+    StopMode,
+    VirtualIp,
+)
 from coord.agent.timeouts import DefaultMs
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table

@@ -183,7 +183,9 @@ class SimAgent(SimMember):
                 priority=self.priority,
                 nofailover=self.nofailover,
             ),
-            program=Program(command=(PROGRAM,), run=run, stop_mode=mode, stop_timeout_ms=timeout_ms),
+            program=Program(
+                command=(PROGRAM,), run=run, stop_mode=mode, stop_timeout_ms=timeout_ms
+            ),
             checks=(),
             hooks=Hooks(on_promote=on_promote, on_demote=on_demote, timeout_ms=2 * timeout_ms),
             state=Path(),
