@@ -43,9 +43,9 @@ class DiagnosticsCollector:
 
     def current(self) -> types_pb2.Diagnostics:
         database, last = self._database, self._last
-        pending = self._pending.to_proto()
+        pending, slow = self._pending.to_proto(), self._program.warnings()
         if database is None:
-            return types_pb2.Diagnostics(examined=True, pending_settings=pending)
+            return types_pb2.Diagnostics(examined=True, pending_settings=pending, warnings=slow)
         server_pending = self._server_pending()
         pending += server_pending or ()
         # If the list is cut, the settings that need an order must remain.
@@ -58,7 +58,7 @@ class DiagnosticsCollector:
             if self._logins_of is self._program.process
             else types_pb2.LoginRules(),
             # So must the warning that keeps a restart from stopping the server.
-            warnings=map(shorten, (*last.warnings, *database.warnings())),
+            warnings=map(shorten, (*last.warnings, *database.warnings(), *slow)),
         )
 
     def describe_pending(self) -> str:

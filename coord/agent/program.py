@@ -144,6 +144,9 @@ class ProgramRunner:
                 CLEANUP_TIMEOUT_MS,
             )
 
+    def warnings(self) -> list[str]:
+        return self._checks.warnings()
+
     def close(self) -> None:
         """Ends the health checks."""
         self._checks.close()

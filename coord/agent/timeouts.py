@@ -8,6 +8,9 @@ import logging
 
 log = logging.getLogger("coord.agent")
 
+HUNG_S = 50.0
+"""How long a program may take to answer a check whose timeout is not set."""
+
 _factor = 1.0
 
 

@@ -4,14 +4,17 @@ import asyncio
 import math
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from coord.agent.health.backlog import read_backlog
+from coord.agent.health.waiting import AnswerWaiter
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import About, Check, CheckKind
-from coord.agent.timeouts import effective_ms, scaled
+from coord.agent.timeouts import DefaultMs, effective_ms, scaled
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
 from coord.system.process import process_stat
@@ -24,6 +27,9 @@ PROMPT_REST = 4
 """It is at least this many times the CPU time of an attempt, which competes with the program."""
 BODY_MAX = 1 << 20
 """An HTTP check reads this much of a response."""
+ACCEPT_POLL_S = 0.5
+GRPC_CONNECT_MS = 3_600_000
+"""Replaces gRPC's own limit of 20 s, so that the check's applies."""
 
 OnResult = Callable[[str, bool, str], object]
 
@@ -51,6 +57,7 @@ class Checks:
         self._on_result = on_result
         self._driver_check = driver_check
         self._pid = 0
+        self._waiters: dict[str, AnswerWaiter] = {}
         self._host_tasks = self._spawn(About.HOST)
         self._program_tasks: list[asyncio.Task[None]] = []
 
@@ -58,13 +65,22 @@ class Checks:
         """Starts the program checks. Host checks run all the time."""
         self.stop()
         self._pid = pid
+        self._waiters = {
+            check.name: AnswerWaiter(check, pid)
+            for check in self._checks
+            if check.about == About.PROGRAM and isinstance(check.timeout_ms, DefaultMs)
+        }
         self._program_tasks = self._spawn(About.PROGRAM)
 
     def stop(self) -> None:
         """Stops the program checks."""
         for task in self._program_tasks:
             task.cancel()
-        self._program_tasks = []
+        self._program_tasks, self._waiters = [], {}
+
+    def warnings(self) -> list[str]:
+        """One for each check that the program answers slowly."""
+        return [waiter.warning for waiter in self._waiters.values() if waiter.warning]
 
     def close(self) -> None:
         for task in [*self._host_tasks, *self._program_tasks]:
@@ -82,8 +98,12 @@ class Checks:
         while True:
             began_s, timeout_ms = process_cpu_s(), effective_ms(check.timeout_ms)
             try:
-                async with asyncio.timeout(timeout_ms / 1000):
-                    failure = await self._run_once(check)
+                if waiter := self._waiters.get(check.name):
+                    starting = self._awaited(check.name)
+                    failure = await waiter.wait(self._run_once(check), starting=starting)
+                else:
+                    async with asyncio.timeout(timeout_ms / 1000):
+                        failure = await self._run_once(check)
             except TimeoutError:
                 failure = f"no answer within {timeout_ms} ms"
             except Exception as error:
@@ -106,7 +126,8 @@ class Checks:
             case CheckKind.PROCESS:
                 return "the process is stopped" if _is_stopped(self._pid) else ""
             case CheckKind.TCP:
-                return await _check_tcp(check.target[0])
+                waits = check.name in self._waiters and not self._awaited(check.name)
+                return await _check_tcp(check.target[0], until_accepted=waits)
             case CheckKind.HTTP:
                 return await _check_http(check)
             case CheckKind.GRPC:
@@ -124,15 +145,31 @@ def _is_stopped(pid: int) -> bool:
     return process_stat(pid).state in ("T", "t")
 
 
-async def _check_tcp(address: str) -> str:
+async def _check_tcp(address: str, *, until_accepted: bool) -> str:
     try:
-        _, writer = await asyncio.open_connection(*split_address(address))
+        reader, writer = await asyncio.open_connection(*split_address(address))
     except ConnectionError as error:  # asyncio's own message omits the cause.
         return f"cannot connect to {address}: {os.strerror(error.errno or 0)}"
     # A local port without a listener connects to itself if the kernel picks it as the source.
     is_echo = writer.get_extra_info("sockname") == writer.get_extra_info("peername")
-    writer.close()
+    with closing(writer), suppress(OSError):
+        if until_accepted and not writer.is_closing():
+            writer.write_eof()
+            await _wait_until_accepted(address, reader)
     return f"nothing listens at {address}" if is_echo else ""
+
+
+async def _wait_until_accepted(address: str, reader: asyncio.StreamReader) -> None:
+    """The kernel completes connections for a hung program too. Most programs close one that has
+    ended, which is cheaper to see than the backlog."""
+    while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ACCEPT_POLL_S):
+                await reader.read(1)
+            return
+        backlog = await asyncio.to_thread(read_backlog, *split_address(address))
+        if not (backlog and backlog.length):
+            return
 
 
 async def _check_http(check: Check) -> str:
@@ -141,7 +178,7 @@ async def _check_http(check: Check) -> str:
     tls = https_context(check.ca)
     expects_redirect = 300 <= check.status < 400
     async with (
-        aiohttp.ClientSession() as http,
+        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as http,
         http.get(check.target[0], ssl=tls, allow_redirects=not expects_redirect) as response,
     ):
         if response.status >= 400 if not check.status else response.status != check.status:
@@ -158,6 +195,7 @@ async def _check_http(check: Check) -> str:
 async def _check_grpc(check: Check) -> str:
     # A shared connection would answer with its last error for as long as its backoff lasts.
     options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    options.append(("grpc.min_reconnect_backoff_ms", GRPC_CONNECT_MS))
     if check.ca:
         credentials = grpc.ssl_channel_credentials(check.ca.read_bytes())
         channel = grpc.aio.secure_channel(check.target[0], credentials, options)

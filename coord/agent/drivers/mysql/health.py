@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.mysql.connections import error_number, rejected
-from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
 from coord.agent.drivers.mysql.server import Server
+from coord.agent.timeouts import HUNG_S
 from coord.errors import Unavailable
 
 CONNECTION_LIMITS: Final = (1040, 1203, 1226)
@@ -23,7 +23,7 @@ class Health:
     async def check(self) -> str:
         """See `DatabaseDriver.check`."""
         try:
-            await self._server.query("SELECT 1", timeout_s=READ_TIMEOUT_S)
+            await self._server.query("SELECT 1", timeout_s=HUNG_S)
         except Unavailable as error:
             self._rejected = rejected(error)
             return "" if error_number(error) in CONNECTION_LIMITS else error.message

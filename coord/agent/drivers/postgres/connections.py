@@ -121,10 +121,11 @@ class Connector:
     async def _log_in(self, address: str, values: dict[str, str]) -> psycopg.AsyncConnection[Any]:
         """Raises the first error if no password is accepted."""
         passwords, errors = self.passwords(address), []
+        timeout_s = float(values.get("connect_timeout") or scaled(CONNECT_S))
         for password in passwords.to_try(address):
             conninfo = self.conninfo(address, **values, password=password)
             try:
-                connection = await log_in(conninfo, scaled(CONNECT_S))
+                connection = await log_in(conninfo, timeout_s)
             except psycopg.Error as error:
                 errors.append(error)
                 if not (isinstance(error, LoginError) and error.used_password):

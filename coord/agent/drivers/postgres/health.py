@@ -9,6 +9,7 @@ from typing import Final
 from coord.agent.drivers.postgres.connections import rejected, sqlstate, tls_failed
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
+from coord.agent.timeouts import HUNG_S, scaled
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
 from coord.system.process import process_stat
@@ -46,7 +47,8 @@ class HealthCheck:
     async def run(self) -> str:
         """Returns a failure only if a restart or a failover could help."""
         try:
-            with closing(SqlSession(self._server)) as session:
+            login_s = str(round(scaled(HUNG_S)))
+            with closing(SqlSession(self._server, connect_timeout=login_s)) as session:
                 await session.query(QUERY)
         except CoordError as error:
             return "" if await self._tolerates(error) else error.message

@@ -18,10 +18,11 @@ OPTIONS: Final = "-c jit=off -c statement_timeout=0"
 class SqlSession:
     """Connects on first use and after an error."""
 
-    def __init__(self, server: Server, address: str = "") -> None:
-        """`address`: host:port; by default this member's own server."""
+    def __init__(self, server: Server, address: str = "", **overrides: str) -> None:
+        """`address`: host:port; by default this member's own server. `overrides` are for libpq."""
         self.address = address or f"{server.settings.host}:{server.settings.port}"
         self._server = server
+        self._overrides = {"options": OPTIONS, **overrides}
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._running: asyncio.Task[list[Any]] | None = None
         self._lock = asyncio.Lock()
@@ -38,7 +39,7 @@ class SqlSession:
     async def _query(self, query: str, values: tuple[object, ...]) -> list[Any]:
         try:
             if self._connection is None:
-                self._connection = await self._server.connect(self.address, options=OPTIONS)
+                self._connection = await self._server.connect(self.address, **self._overrides)
             # psycopg answers a cancellation by waiting for the server, which may be unreachable.
             self._running = asyncio.create_task(rows(self._connection, query, *values))
             return await asyncio.shield(self._running)

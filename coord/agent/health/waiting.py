@@ -1,0 +1,133 @@
+"""Tells a slow program from a hung one, for a check whose `timeout` is not set.
+
+A restart does not cure load. So a run stays open, and no others join it in the program's queue.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Awaitable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from coord.agent.health.backlog import Backlog, read_backlog
+from coord.agent.settings import Check, CheckKind
+from coord.agent.timeouts import HUNG_S, effective_ms, scaled
+from coord.net.addresses import split_address
+
+log = logging.getLogger("coord.agent")
+
+RETRY_S: Final = 5.0
+"""For each further run after HUNG_S. The program may have lost only that one request."""
+ACCEPT_GAP_S: Final = 25.0
+"""A program that accepts waiting connections this often is working. gunicorn replaces a hung worker
+after 30 s, and the new one accepts a connection too."""
+START_GROWTH: Final = 5
+"""A starting program may never answer an early request, so the limit begins short and grows."""
+SLOW_SHOWN_S: Final = 10.0
+"""So that the warning does not come and go with every run."""
+
+
+class AnswerWaiter:
+    """For one check, and one start of the program."""
+
+    def __init__(self, check: Check, pid: int) -> None:
+        self.warning = ""
+        self._check = check
+        self._pid = pid
+        self._now = asyncio.get_running_loop().time
+        self._slow_at_s = 0.0
+        self._silent_s = 0.0
+        """The time that runs have waited without progress, since one passed."""
+        self._start_factor = 1
+        self._accepting = False
+        """During this run, the program was working through its backlog when last seen."""
+
+    async def wait(self, run: Awaitable[str], *, starting: bool) -> str:
+        """Returns the run's error, or why it was given up; empty if it passed."""
+        answer = asyncio.ensure_future(run)
+        self._accepting = False
+        try:
+            failure = await (self._while_starting if starting else self._while_ready)(answer)
+        except OSError as error:
+            # The kernel gives up a connection that never finds room in the backlog.
+            if not self._accepting or isinstance(error.__cause__ or error, ConnectionRefusedError):
+                raise
+            failure = ""
+        finally:
+            answer.cancel()
+        if not failure:
+            self._silent_s = 0
+            if self.warning and self._now() - self._slow_at_s >= SLOW_SHOWN_S:
+                log.info("check '%s' is no longer slow", self._check.name)
+                self.warning = ""
+        return failure
+
+    async def _while_starting(self, answer: asyncio.Future[str]) -> str:
+        limit_ms = effective_ms(self._check.timeout_ms) * self._start_factor
+        limit_ms = min(limit_ms, round(scaled(HUNG_S) * 1000))
+        if await _is_done(answer, limit_ms / 1000):
+            return answer.result()
+        self._start_factor *= START_GROWTH
+        return f"no answer within {limit_ms} ms"
+
+    async def _while_ready(self, answer: asyncio.Future[str]) -> str:
+        step_ms = effective_ms(self._check.timeout_ms)
+        limit_s = max(scaled(HUNG_S), self._silent_s + scaled(RETRY_S))
+        stopped, backlog, gap_s = _stop_mark(self._pid), None, 0.0
+        # Steps are counted, so that a pause of the whole host is not held against the program.
+        while not await _is_done(answer, step_ms / 1000):
+            before, backlog = backlog, await asyncio.to_thread(_backlog_of, self._check)
+            was_stopped, stopped = stopped, _stop_mark(self._pid)
+            if answer.done():
+                break
+            if stopped and stopped == was_stopped:
+                return "no answer, and the process is stopped"
+            if before and not backlog:
+                return "no answer, and the port is closed"
+            self._note_slow(step_ms)
+            self._silent_s += step_ms / 1000
+            gap_s += step_ms / 1000
+            if not (backlog and backlog.length):
+                self._accepting, gap_s = False, 0
+            elif before and before.length and backlog.advanced_since(before):
+                self._accepting = gap_s <= scaled(ACCEPT_GAP_S)
+                self._silent_s -= gap_s if self._accepting else 0
+                gap_s = 0
+            if self._silent_s >= limit_s:
+                return f"no answer for {self._silent_s:.0f} s"
+        return answer.result()
+
+    def _note_slow(self, limit_ms: int) -> None:
+        self._slow_at_s = self._now()
+        if not self.warning:
+            self.warning = (
+                f"the program is slow: check '{self._check.name}' takes more than {limit_ms} ms"
+            )
+            log.warning("%s", self.warning)
+
+
+async def _is_done(answer: asyncio.Future[str], timeout_s: float) -> bool:
+    await asyncio.wait([answer], timeout=timeout_s)
+    return answer.done()
+
+
+def _backlog_of(check: Check) -> Backlog | None:
+    if check.kind == CheckKind.HTTP:
+        url = urlsplit(check.target[0])
+        return read_backlog(url.hostname or "", url.port or (443 if url.scheme == "https" else 80))
+    if check.kind in (CheckKind.TCP, CheckKind.GRPC):
+        return read_backlog(*split_address(check.target[0]))
+    return None
+
+
+def _stop_mark(pid: int) -> list[bytes]:
+    """Empty unless a signal has stopped the process. It changes if the process runs in between, as
+    one does that is throttled with signals."""
+    with suppress(OSError):
+        status = Path(f"/proc/{pid}/status").read_bytes()
+        if b"\nState:\tT" in status:
+            return re.findall(rb"ctxt_switches:.*", status)
+    return []
