@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import TYPE_CHECKING
 
 from coord.core.ids import NO_SESSION, MemberId
 
 if TYPE_CHECKING:  # `coordctl` needs only `SlotState`, and the state is slow to load.
-    from coord.core.state import Group, Session, Slot, State
+    from coord.core.state import Group, Session, Slot, State, Transition
 
 
 class SlotState(Enum):
@@ -35,6 +35,25 @@ def slot_state(slot: Slot) -> SlotState:
 def owner_serves(slot: Slot) -> bool:
     """Whether the owner does the work, even if it is about to hand the slot over."""
     return slot_state(slot) in (SlotState.SERVING, SlotState.DRAINING)
+
+
+class SuccessorState(StrEnum):
+    """What became of a transition's new owners. The values are those of the API."""
+
+    NONE = ""
+    STARTING = "starting"
+    SERVED = "served"
+    NEVER_SERVED = "never_served"
+
+
+def successor_state(transition: Transition) -> SuccessorState:
+    """As in `slot_state`, an owner that is not starting serves. It need not have acknowledged."""
+    if transition.unserved_ms:
+        return SuccessorState.NEVER_SERVED
+    if transition.starting:
+        return SuccessorState.STARTING
+    granted = transition.acknowledged_ms or any(move.new for move in transition.moves)
+    return SuccessorState.SERVED if granted else SuccessorState.NONE
 
 
 def why_no_standby(state: State, group: Group, member: MemberId) -> str:

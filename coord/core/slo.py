@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from coord.core.serving import SuccessorState, successor_state
 from coord.core.state import Cause, Transition
 
 OUTAGES = frozenset(
@@ -43,7 +44,7 @@ def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayS
     """Ignores planned handovers, and failovers whose outcome is not known yet. One whose successor
     never served has missed the objective, however short it was."""
     ended = [
-        one for one in history if is_failover(one) and (one.acknowledged_ms or one.unserved_ms)
+        one for one in history if is_failover(one) and successor_state(one) != SuccessorState.STARTING
     ]
     delays_ms = sorted(transition.delay_ms for transition in ended)
     if not delays_ms:

@@ -278,7 +278,7 @@ class Transition:
     decide_ms: int = 0
     """Waiting for a candidate, a hold time, or the old owner's release."""
     acknowledged_ms: int = 0
-    """From the decision until the new owner began to serve; 0: it has not."""
+    """From the decision until the new owner began to serve; 0: it has not said so."""
     evidence: str = ""
     actor: str = ""
     verdicts: tuple[Verdict, ...] = ()

@@ -32,6 +32,7 @@ from coord.core.ids import GroupName
 from coord.core.planning.failsafe_status import is_waiting
 from coord.core.replication import Replication, SyncMode
 from coord.core.slo import OUTAGES, has_successor, last_failover
+from coord.core.serving import SuccessorState, successor_state
 from coord.core.state import Cause, Group, State, Transition
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
@@ -252,6 +253,10 @@ class Metrics:
         self._call = call
         self._counts: Counter[str] = Counter()
         self._transitions: Counter[tuple[GroupName, Cause]] = Counter()
+        self._untimed: dict[GroupName, Transition] = {}
+        """Served from the grant. Its owner may report a delay until the next move or scrape."""
+        self._timed: dict[GroupName, int] = {}
+        """The index of the last of those that was observed without such a report."""
         self._vacancies: Counter[GroupName] = Counter()
         self._stale_terms = 0
         self._counted_after: int | None = None
@@ -284,6 +289,8 @@ class Metrics:
         except ValueError:
             raise InvalidArgument("the Accept header has an invalid version") from None
         await self._measure_commit()
+        for group in list(self._untimed):
+            self._observe_untimed(group)
         async with self._builds.turn(request):
             body = await _encode_in_slices(await self._collect(), encode)
         body += encode(self._registry)
@@ -369,17 +376,30 @@ class Metrics:
                     group = self._coordinator.state.groups.get(transition.group)
                     if group is None or group.temporary:
                         continue
+                    self._observe_untimed(group.name)
+                    if successor_state(transition) == SuccessorState.SERVED and not group.lock:
+                        self._untimed[group.name] = transition
                     if has_successor(transition):
                         self._transitions[transition.group, transition.cause] += 1
                     elif transition.cause in OUTAGES and not group.lock:
                         self._vacancies[transition.group] += 1
                 case TakenOver(transition) if transition.index > after:
-                    if transition.cause != Cause.VACANT:
+                    untimed = self._untimed.get(transition.group)
+                    if untimed and untimed.index == transition.index:
+                        del self._untimed[transition.group]
+                    if self._timed.get(transition.group) != transition.index:
                         self._observe_failover(transition)
                 case _:
                     pass
 
+    def _observe_untimed(self, group: GroupName) -> None:
+        if transition := self._untimed.pop(group, None):
+            self._timed[group] = transition.index
+            self._observe_failover(transition)
+
     def _observe_failover(self, transition: Transition) -> None:
+        if transition.cause == Cause.VACANT:
+            return
         cause = transition.cause.name.lower()
         self._histograms[FAILOVER].labels(cause).observe(transition.delay_ms / 1000)
         if transition.cause == Cause.EXPIRED:

@@ -23,7 +23,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.locks import MIN_HOLD_MAX_MS
-from coord.core.serving import slot_state, state_detail
+from coord.core.serving import slot_state, state_detail, successor_state
 from coord.core.slo import summarize_delays
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import (
@@ -362,16 +362,10 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
         evidence=transition.evidence,
         actor=transition.actor,
         verdicts=[verdict_to_proto(verdict) for verdict in transition.verdicts],
-        successor_state=_successor_state(transition),
+        successor_state=successor_state(transition).value,
     )
 
 
-def _successor_state(transition: Transition) -> str:
-    if transition.unserved_ms:
-        return "never_served"
-    if transition.starting:
-        return "starting"
-    return "served" if transition.acknowledged_ms else ""
 
 
 def audit_to_proto(entry: Audit) -> admin_pb2.AuditEntry:

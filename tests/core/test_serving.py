@@ -106,6 +106,14 @@ def test_only_the_owner_ends_the_start_and_only_under_its_term(wrong):
     assert cluster.shown()[0] == "starting"
 
 
+def test_the_history_agrees_that_a_session_serves_from_the_grant():
+    cluster = Cluster(reports_serving=False)
+    cluster.release("a")
+    assert cluster.shown() == ("serving", "")
+    assert transition_to_proto(cluster.history[-1]).successor_state == "served"
+    assert summarize_delays(cluster.history, objective_ms=5000).failovers == 1
+
+
 def test_only_an_owner_that_serves_is_draining():
     cluster = Cluster()
     asked = c.AskedRelease(group=cluster.group, slot=0, term=1, to="b")

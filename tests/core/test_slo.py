@@ -1,5 +1,7 @@
 """Failover time statistics."""
 
+from dataclasses import replace
+
 from coord.core.ids import GroupName, LogIndex, MemberId
 from coord.core.slo import summarize_delays
 from coord.core.state import Cause, Move, Transition
@@ -22,8 +24,8 @@ def test_failovers_count_with_their_whole_delay():
     assert (stats.median_ms, stats.p99_ms, stats.worst_ms) == (200, 1000, 1000)
 
 
-def test_planned_and_unconfirmed_transitions_are_ignored():
+def test_planned_and_starting_transitions_are_ignored():
     planned = failover(5, cause=Cause.SWITCHOVER)
     assert not summarize_delays(
-        [planned, failover(5, acknowledged_ms=0), failover(5, new="")], 300
+        [planned, replace(failover(5, acknowledged_ms=0), starting=1), failover(5, new="")], 300
     ).failovers

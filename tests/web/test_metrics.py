@@ -55,6 +55,15 @@ async def test_a_failover_is_counted_and_timed_with_its_phases(serving: Any) -> 
         assert samples["coord_failover_phase_seconds_sum", "acknowledge"] == 0.005
 
 
+async def test_a_failover_that_serves_from_the_grant_is_timed_once(serving: Any) -> None:
+    async with serving() as port:
+        port.node.add_group("payments", "a", "b", owner="a")
+        port.node.emit()
+        for event in (Moved(failover()), TakenOver(failover())):
+            port.node.emit(event)
+            assert (await scrape(port))["coord_failover_seconds_count", "expired"] == 1
+
+
 async def test_replayed_entries_are_not_counted(serving: Any) -> None:
     async with serving() as port:
         port.node.add_group("payments", "a", owner="a")

@@ -22,8 +22,9 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
+from coord.core.serving import SuccessorState
 from coord.cli.output.transitions import (
-    NEVER_SERVED,
+    
     OUTAGES,
     Transition,
     format_movement,
@@ -125,7 +126,8 @@ def _format_restarts(restarts: Sequence[types_pb2.Restart]) -> Iterator[str]:
 
 
 def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]:
-    total = "-" if transition.successor_state == "starting" else _format_exact_ms(transition.total)
+    starting = transition.successor_state == SuccessorState.STARTING
+    total = "-" if starting else _format_exact_ms(transition.total)
     late = transition.cause in OUTAGES and 0 < objective_ms < milliseconds(transition.total)
     return [
         format_time(transition.at),
@@ -140,11 +142,11 @@ def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]
 
 
 def _format_ack(transition: Transition) -> str | Cell:
-    if transition.successor_state == NEVER_SERVED:
+    if transition.successor_state == SuccessorState.NEVER_SERVED:
         return Cell("never", BAD)
     if transition.HasField("acknowledged"):
         return _format_exact_ms(transition.acknowledged)
-    return "not yet" if any(move.new_owner for move in transition.moves) else "-"
+    return "not yet" if transition.successor_state == SuccessorState.STARTING else "-"
 
 
 def _format_details(transition: Transition) -> Iterator[str]:
@@ -166,7 +168,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
     completed = [
         transition
         for transition in transitions
-        if (transition.HasField("acknowledged") or transition.successor_state == NEVER_SERVED)
+        if any(move.new_owner for move in transition.moves)
+        and transition.successor_state != SuccessorState.STARTING
         and transition.cause != "vacant"
     ]
     outages = sorted(
@@ -187,7 +190,7 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         met = sum(
             milliseconds(transition.total) <= objective_ms
             for transition in completed
-            if transition.cause in OUTAGES and transition.successor_state != NEVER_SERVED
+            if transition.cause in OUTAGES and transition.successor_state != SuccessorState.NEVER_SERVED
         )
         summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
         yield colorize(summary, GOOD if met == len(outages) else BAD)

@@ -7,7 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.output.render import BAD, GOOD, WARN, colorize, format_time_of_day, pluralize
 from coord.cli.output.transitions import OUTAGES, format_cause, format_delay, format_movement
-from coord.core.serving import SlotState
+from coord.core.serving import SlotState, SuccessorState
 from coord.system import SystemClock
 from coord.wire.conditions import NOT_SERVING, describe_not_serving, is_served
 
@@ -58,9 +58,10 @@ class ChangeFormatter:
         if transition.moves and transition.moves[0].new_owner:
             parts.append(f"term {transition.moves[0].term}")
         parts.append(format_cause(transition))
-        if transition.HasField("acknowledged"):
+        acknowledged = transition.HasField("acknowledged")
+        if acknowledged or transition.successor_state == SuccessorState.SERVED:
             parts.append(format_delay(transition))
-        elif any(move.new_owner for move in transition.moves):
+        if not acknowledged and any(move.new_owner for move in transition.moves):
             self._unacknowledged.add(transition.index)
         yield _format_line(transition.group, ", ".join(parts), transition.at.ToMilliseconds())
 

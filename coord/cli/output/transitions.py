@@ -4,14 +4,13 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from coord.api.v1 import types_pb2
 from coord.cli.output.render import GOOD, WARN, Cell, format_duration, table
+from coord.core.serving import SuccessorState
 from coord.core.slo import OUTAGE_NAMES
 
 Transition = types_pb2.Transition
 
 OUTAGES = frozenset(OUTAGE_NAMES)
 """The causes of unplanned failovers."""
-NEVER_SERVED = "never_served"
-"""The `successor_state` of a transition whose new owner lost the slot while it was starting."""
 
 
 def format_movement(transition: Transition) -> str:
@@ -37,12 +36,13 @@ def format_delay(transition: Transition) -> str:
     text = (
         f"detect {format_duration(transition.detect)}, decide {format_duration(transition.decide)}"
     )
-    if transition.successor_state == NEVER_SERVED:
+    if transition.successor_state == SuccessorState.NEVER_SERVED:
         return f"{format_duration(transition.total)} ({text}), and the new owner never served"
-    if not transition.HasField("acknowledged"):
+    if transition.successor_state == SuccessorState.STARTING:
         return f"{text}, the new owner does not serve yet"
-    acknowledged = f"acknowledged {format_duration(transition.acknowledged)}"
-    return f"{format_duration(transition.total)} ({text}, {acknowledged})"
+    if transition.HasField("acknowledged"):
+        text += f", acknowledged {format_duration(transition.acknowledged)}"
+    return f"{format_duration(transition.total)} ({text})"
 
 
 def format_candidates(

@@ -13,6 +13,7 @@ from opentelemetry.trace import StatusCode as SpanStatusCode
 
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import GroupName, SlotIndex
+from coord.core.serving import SuccessorState, successor_state
 from coord.core.state import Transition
 from coord.node.interface import Coordinator
 from coord.server.rpc.context import Context
@@ -116,7 +117,7 @@ class Tracing:
         ended_ms = decided_ms + transition.acknowledged_ms
         if transition.acknowledged_ms:
             span.add_event("acknowledged", timestamp=_ns(ended_ms))
-        else:
+        if successor_state(transition) != SuccessorState.SERVED:
             description = "the new primary never confirmed" if move.new else "no member took over"
             span.set_status(Status(SpanStatusCode.ERROR, description))
         span.end(_ns(ended_ms))

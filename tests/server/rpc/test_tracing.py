@@ -93,11 +93,16 @@ def test_a_failover_is_one_span_with_its_phases(collector: Collector) -> None:
 
 
 def test_a_transition_without_a_confirmed_primary_is_an_error(collector: Collector) -> None:
-    collector.emit(Moved(FAILOVER))
+    collector.emit(Moved(replace(FAILOVER, starting=1)))
     lost = replace(FAILOVER, index=LogIndex(10), moves=(replace(MOVE, new=MemberId("")),))
     collector.emit(Moved(lost))
     descriptions = [span.status.description for span in collector.named("coord.transition")]
     assert descriptions == ["the new primary never confirmed", "no member took over"]
+
+
+def test_a_primary_that_serves_from_the_grant_is_no_error(collector: Collector) -> None:
+    collector.emit(Moved(FAILOVER), Moved(replace(FAILOVER, index=LogIndex(10))))
+    assert collector.named("coord.transition")[0].status.is_ok
 
 
 def test_only_the_leader_exports_transitions(collector: Collector) -> None:
