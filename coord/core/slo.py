@@ -44,7 +44,9 @@ def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayS
     """Ignores planned handovers, and failovers whose outcome is not known yet. One whose successor
     never served has missed the objective, however short it was."""
     ended = [
-        one for one in history if is_failover(one) and successor_state(one) != SuccessorState.STARTING
+        one
+        for one in history
+        if is_failover(one) and successor_state(one) != SuccessorState.STARTING
     ]
     delays_ms = sorted(transition.delay_ms for transition in ended)
     if not delays_ms:

@@ -31,8 +31,8 @@ from coord.core.fsm.transfers import is_eligible
 from coord.core.ids import GroupName
 from coord.core.planning.failsafe_status import is_waiting
 from coord.core.replication import Replication, SyncMode
-from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.serving import SuccessorState, successor_state
+from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.state import Cause, Group, State, Transition
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument

@@ -366,8 +366,6 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
     )
 
 
-
-
 def audit_to_proto(entry: Audit) -> admin_pb2.AuditEntry:
     return admin_pb2.AuditEntry(
         index=entry.index,

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from coord.agent.drivers.postgres.health import QUERY
 from tools.harness.databases import LOOPBACK, http_status, wait_for
 from tools.harness.servers import GROUP
 
@@ -79,6 +80,18 @@ def test_a_database_whose_check_fails_during_a_pause_is_reported_and_not_stopped
             os.kill(pid, signal.SIGCONT)
     wait_for(lambda: passes(a, "/primary") and passes(b, "/replica"))
     assert [host.status()["pid"] for host in (a, b)] == pids
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_database_with_slow_logins_is_reported_and_not_restarted(cluster):
+    a, _ = bootstrap(cluster)
+    pid = a.status()["pid"]
+    settings = ("ALTER SYSTEM SET pre_auth_delay = 5", "ALTER SYSTEM SET log_statement = 'all'")
+    a.sql(*settings, "SELECT pg_reload_conf()")
+    wait_for(lambda: "the program is slow" in cluster_status(cluster))
+    wait_for(lambda: a.log().count(QUERY) > 3, "more checks than `fall`", timeout=60)
+    assert a.status()["pid"] == pid
+    assert passes(a, "/primary")
 
 
 def expect_a_stall(cluster, end_stall, *settings):

@@ -77,7 +77,7 @@ class AnswerWaiter:
         step_ms = effective_ms(self._check.timeout_ms)
         limit_s = max(scaled(HUNG_S), self._silent_s + scaled(RETRY_S))
         stopped, backlog, gap_s = _stop_mark(self._pid), None, 0.0
-        # Steps are counted, so that a pause of the whole host is not held against the program.
+        sampled_s = self._now()
         while not await _is_done(answer, step_ms / 1000):
             before, backlog = backlog, await asyncio.to_thread(_backlog_of, self._check)
             was_stopped, stopped = stopped, _stop_mark(self._pid)
@@ -88,14 +88,17 @@ class AnswerWaiter:
             if before and not backlog:
                 return "no answer, and the port is closed"
             self._note_slow(step_ms)
-            self._silent_s += step_ms / 1000
-            gap_s += step_ms / 1000
+            # Limited, so that a pause of the whole host is not held against the program.
+            waited_s, sampled_s = min(self._now() - sampled_s, scaled(RETRY_S)), self._now()
+            self._silent_s += waited_s
+            gap_s += waited_s
             if not (backlog and backlog.length):
                 self._accepting, gap_s = False, 0
             elif before and before.length and backlog.advanced_since(before):
                 self._accepting = gap_s <= scaled(ACCEPT_GAP_S)
                 self._silent_s -= gap_s if self._accepting else 0
                 gap_s = 0
+            self._accepting &= gap_s <= scaled(ACCEPT_GAP_S)
             if self._silent_s >= limit_s:
                 return f"no answer for {self._silent_s:.0f} s"
         return answer.result()

@@ -22,15 +22,14 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
-from coord.core.serving import SuccessorState
 from coord.cli.output.transitions import (
-    
     OUTAGES,
     Transition,
     format_movement,
     percentile,
 )
 from coord.cli.rpc.endpoints import connect
+from coord.core.serving import SuccessorState
 
 RETAINED = 200
 """Transitions that the cluster retains per group. The percentiles cover all of them."""
@@ -190,7 +189,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         met = sum(
             milliseconds(transition.total) <= objective_ms
             for transition in completed
-            if transition.cause in OUTAGES and transition.successor_state != SuccessorState.NEVER_SERVED
+            if transition.cause in OUTAGES
+            and transition.successor_state != SuccessorState.NEVER_SERVED
         )
         summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
         yield colorize(summary, GOOD if met == len(outages) else BAD)

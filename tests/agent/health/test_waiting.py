@@ -27,7 +27,7 @@ def short_defaults(monkeypatch):
 
 @pytest.fixture
 def listener():
-    with socket.create_server(("127.0.0.1", 0), backlog=8) as server:
+    with socket.create_server(("127.0.0.1", 0), backlog=32) as server:
         yield server
 
 
@@ -77,7 +77,8 @@ async def test_a_program_that_is_slow_from_its_start_becomes_ready(listener):
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_program_that_accepts_nothing_is_hung(listener, kind):
     async with checking(listener, kind) as (_, results):
-        assert [await results.get() for _ in range(3)] == ["no answer for 1 s"] * 3
+        for _ in range(3):
+            assert "no answer for" in await results.get()
 
 
 async def test_accepting_without_answering_passes_only_a_tcp_check(listener):
@@ -93,12 +94,12 @@ async def test_a_full_backlog_is_no_failure_until_it_stands_still(listener):
     def call():
         socket.create_connection(listener.getsockname()).close()
 
-    for _ in range(9):
+    for _ in range(22):
         call()
     listener.listen(1)
     async with checking(listener) as (checks, results):
-        for _ in range(7):
-            await asyncio.sleep(0.3)
+        for _ in range(20):
+            await asyncio.sleep(0.1)
             listener.accept()[0].close()
         assert results.empty()
         assert checks.warnings()
@@ -132,7 +133,13 @@ async def test_operators_are_told_of_a_slow_program_which_keeps_serving(agent_gr
 
         async def is_reported():
             show = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "coord.cli", "-e", agents.endpoints[0]),
+                *(
+                    sys.executable,
+                    "-c",
+                    "from coord.cli.main import main; main()",
+                    "-e",
+                    agents.endpoints[0],
+                ),
                 *("group", "show", agents.group),
                 stdout=asyncio.subprocess.PIPE,
             )
