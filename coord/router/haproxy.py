@@ -224,8 +224,8 @@ class HAProxy:
     def warnings(self) -> list[str]:
         tls = ". Check its certificate too" if self._settings.member_ca else ""
         unreachable = (
-            f"cannot connect to {server.address}; check that the member listens there, and that "
-            f"no firewall blocks it{tls}"
+            f"cannot connect to {server.address}; check that the member listens there, that its "
+            f"listen backlog is not full, and that no firewall blocks it{tls}"
             for server, failures in self._failures.items()
             if failures.lasting
         )
