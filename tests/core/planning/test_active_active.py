@@ -83,6 +83,7 @@ def test_slots_leave_a_failed_member(cluster):
     cluster.report("a", health=2, detail="broken")
     settle(cluster, "abc")
     assert Counter(cluster.owners()) == {"b": 6, "c": 6}
+    assert cluster.state.history[cluster.group][-1].evidence == "a reports itself failed: broken"
 
 
 def test_removed_slots_are_released_first(cluster):
