@@ -68,3 +68,5 @@ async def test_the_files_stop_mode_applies_even_if_the_agent_is_killed(
         await eventually(marker.exists)
         agent.process.kill()
         assert await eventually(marker.read_text) == f"SIGTERM {worker}"
+        successor = await agents.agent("b", settings)
+        await successor.until(role="primary")
