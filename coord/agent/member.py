@@ -224,7 +224,7 @@ class ManagedMember:
             "program": supervisor.phase.value,
             "pid": self._program.pid,
             "guardian": self._processes.guardian,
-            "primary": self._membership.role_context(None).primary,
+            "primary": primary.member if (primary := self._membership.primary()) else "",
             "lease_left_ms": self._membership.member.lease_left_ms(),
             **self._failsafe.status_fields(),
             "serving": condition.serving,
@@ -284,6 +284,8 @@ class ManagedMember:
             handoff, inherited = self._handoff, self._inherited
             if handoff and handoff.main is not None:
                 self._program.take_over(handoff.main)
+            elif handoff is None:
+                await self._membership.await_roles()
             self._apply(self._supervisor.joined(self._now()))
             if handoff and inherited and handoff.main is None and inherited.program.began:
                 self._apply(self._supervisor.exited(self._now(), handoff.result))

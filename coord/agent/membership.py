@@ -35,6 +35,7 @@ log = logging.getLogger("coord.agent")
 JOIN_TIMEOUT_MS: Final = 10_000
 JOIN_RETRY_S: Final = 1.0
 """Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
+ROLES_TIMEOUT_S: Final = 5.0
 FATAL_JOIN_ERRORS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
 """Errors on joining that only a configuration change can fix."""
 SESSION_FILE: Final = "session.json"
@@ -80,6 +81,8 @@ class GroupMembership:
         self._declined: set[Grant] = set()
         """Granted while the program serves another slot."""
         self._stopped = asyncio.Event()
+        self._informed = asyncio.Event()
+        """Set once the supervisor knows the group's primary."""
         self._tasks = BackgroundTasks()
         self.join_error = ""
         self.prepare_move: Callable[[], Awaitable[None]] | None = None
@@ -132,6 +135,14 @@ class GroupMembership:
         self.member.set_update_callback(self._handle_update)
         self.member.set_drill_handler(self._run_drill)
 
+    async def await_roles(self) -> None:
+        """The roles arrive just after a new session. A program that started before them would be
+        told that it is a standby without a primary."""
+        self._follow_primary(self._now())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeouts.scaled(ROLES_TIMEOUT_S)):
+                await self._informed.wait()
+
     async def drain_routers(self) -> None:
         await self.member._drain_routers()
 
@@ -174,7 +185,7 @@ class GroupMembership:
         return self._failsafe.primary if self._failsafe.inherited else self.member.primary()
 
     def role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
-        primary = self.primary()
+        primary = self._owner_of(grant, demoting) if grant else self._other_primary()
         return RoleContext(
             group=self.member.group,
             member=self.member.member,
@@ -184,6 +195,29 @@ class GroupMembership:
             primary=primary.member if primary else "",
             primary_address=primary.address if primary else "",
         )
+
+    def _other_primary(self) -> records.Primary | None:
+        """The last report may still name this member after it has given up the role."""
+        primary = self.primary()
+        return primary if primary and primary.member != self.member.member else None
+
+    def _owner_of(self, grant: Grant, demoting: bool) -> records.Primary:
+        """This member, unless it is being demoted and its successor is known."""
+        reported, own = self.member.primary(grant.slot), self._settings.member
+        if demoting and reported and reported.term > grant.term:
+            return reported
+        if reported and reported.term == grant.term:
+            return reported  # A reload may have changed the address in the file.
+        return records.Primary(own.id, own.address, grant.term, grant.slot)
+
+    def _follow_primary(self, now: MemberMs) -> None:
+        primary, other = self.primary(), self._other_primary()
+        self._failsafe.primary = primary
+        name, term = (other.member, other.term) if other else ("", 0)
+        self._apply(self._supervisor.follow(now, name, term))
+        awaits_grant = self._accepted is None and (primary != other or self.member.terms())
+        if self._tracker.paused is not None and not awaits_grant:
+            self._informed.set()
 
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
         session = inherited.session if inherited else None
@@ -246,11 +280,7 @@ class GroupMembership:
         self._supervisor.start_timeout_ms = timeouts.effective_ms(
             self._settings.program.start_timeout_ms
         )
-        # Also pass on that there is no primary, so that the same primary's return counts as a
-        # change.
-        primary = self._failsafe.primary = self.primary()
-        other = primary.member if primary and primary.member != member.member else ""
-        self._apply(self._supervisor.follow(now, other))
+        self._follow_primary(now)
         self._apply(
             self._supervisor.renewed(
                 now,

@@ -180,6 +180,7 @@ class Supervisor:
         self._until_ms = MemberMs(0)
         self.lease_ms = 0
         self._primary = ""
+        self._primary_term = 0
         self._joined = False
         self._offline = False
         """The program may run as a standby although the member has not joined."""
@@ -431,9 +432,11 @@ class Supervisor:
         )
         return deadline + self._reconcile(now)
 
-    def follow(self, now: MemberMs, primary: str) -> list[Action]:
+    def follow(self, now: MemberMs, primary: str, term: int = 0) -> list[Action]:
         """`primary` is the other member that is primary; empty if there is none."""
-        self._primary = primary
+        if term and self._primary_term not in (0, term):
+            self._followed = None  # Even the same member may have another address by now.
+        self._primary, self._primary_term = primary, term or self._primary_term
         return self._reconcile(now)
 
     def set_paused(self, now: MemberMs, paused: bool) -> list[Action]:
