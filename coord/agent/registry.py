@@ -13,7 +13,7 @@ from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver
 from coord.agent.drivers.bootstrap import check_command
 from coord.agent.drivers.findings import Finding
-from coord.agent.drivers.hooks import HookDriver
+from coord.agent.drivers.hooks import HookDriver, examine_restarts
 from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.trial import run_trial
@@ -60,8 +60,8 @@ def create_driver(settings: MemberConfig, processes: GuardianClient) -> Driver:
 
 
 async def run_preflight(member: MemberConfig) -> list[Finding]:
-    """Examines the member's virtual IPs and database. May block: for `coord-agent check` only."""
-    return [*await _examine_virtual_ips(member), *await _examine_database(member)]
+    """Examines the member's virtual IPs and program. May block: for `coord-agent check` only."""
+    return [*await _examine_virtual_ips(member), *await _examine_program(member)]
 
 
 async def _examine_virtual_ips(member: MemberConfig) -> list[Finding]:
@@ -71,9 +71,9 @@ async def _examine_virtual_ips(member: MemberConfig) -> list[Finding]:
     return findings
 
 
-async def _examine_database(member: MemberConfig) -> list[Finding]:
+async def _examine_program(member: MemberConfig) -> list[Finding]:
     if member.database is None:
-        return []
+        return examine_restarts(member.program, member.hooks)
     database, package = member.database, DRIVERS[type(member.database)].package
     try:
         module = import_module(f"{package}.preflight", DRIVERS_PACKAGE)

@@ -2,17 +2,21 @@
 
 import asyncio
 import json
+import re
 
 from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.findings import Finding
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.settings import Hooks, Program
+from coord.agent.settings import Hooks, Program, Run
 from coord.agent.timeouts import effective_ms
 from coord.errors import Unavailable
 from coord.tls.openssl import https_context
 
 SUCCESS_STATUSES = (200, 201, 202, 204)
 JSON_HEADERS = {"Content-Type": "application/json"}
+FOLLOWING = re.compile("COORD_PRIMARY|replicaof|slaveof", re.IGNORECASE)
+"""In a command, shows that standbys follow the primary even without `on_standby`."""
 
 
 class HookDriver:
@@ -61,6 +65,20 @@ class HookDriver:
 
     async def progress(self) -> int | None:
         return None
+
+
+def examine_restarts(program: Program, hooks: Hooks) -> list[Finding]:
+    """Warns if standbys would copy a primary that has lost data in a restart."""
+    words = (*program.command, *hooks.on_promote, *hooks.on_demote)
+    follows = hooks.on_standby or any(map(FOLLOWING.search, words))
+    if not (follows and program.run == Run.ALWAYS and program.restarts):
+        return []
+    message = (
+        "standbys follow the primary, which is restarted in place after a crash. If it comes back "
+        "without its latest data, as Redis does, they copy that and lose theirs. Set restarts = 0 "
+        "in [process], so that a standby takes over; for Redis, see docs/how-to/redis.md"
+    )
+    return [Finding(message, fatal=False)]
 
 
 async def _post(url: str, context: RoleContext) -> str:

@@ -5,8 +5,10 @@ from typing import Any
 
 import pytest
 from aiohttp import web
+from click.testing import CliRunner
 
 from coord.agent.actions import RoleChange
+from coord.agent.cli import agent
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.settings import Hooks, Program
@@ -51,3 +53,23 @@ def test_a_url_hook_cannot_be_the_cleanup_command() -> None:
     for hooks, cleanup in ((url_hooks, ()), (command_hooks, command_hooks.on_demote)):
         driver = HookDriver(Program(), hooks, None)  # type: ignore[arg-type]
         assert driver.cleanup_command(CONTEXT) == cleanup
+
+
+@pytest.mark.parametrize(
+    ("process", "hooks", "warns"),
+    [
+        ("", 'on_standby = "true"', True),
+        ("restarts = 1", 'on_standby = "http://127.0.0.1/follow"', True),
+        ("", 'on_promote = "echo REPLICAOF no one"', True),
+        ("restarts = 0", 'on_standby = "true"', False),
+        ('run = "primary"', 'on_standby = "true"', False),
+        ("", 'on_promote = "true"\non_demote = "true"', False),
+    ],
+)
+def test_check_warns_if_standbys_would_copy_a_restarted_primary(tmp_path, process, hooks, warns):
+    file = tmp_path / "agent.toml"
+    member = '[member]\ngroup = "g"\nid = "a"\nendpoints = "127.0.0.1:1"'
+    file.write_text(f"{member}\n[process]\n{process}\n[hooks]\n{hooks}\n")
+    result = CliRunner().invoke(agent, ["--config", str(file), "check"], obj=("true",))
+    assert result.exit_code == 0, result.output
+    assert ("standbys follow the primary" in result.output) == warns
