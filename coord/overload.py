@@ -33,6 +33,7 @@ class LoadMeter:
         self._loop = loop
         self._streams: set[Hashable] = set()
         self._since_s = self._crowded_until_s = self._busy_until_s = self._queued_until_s = -inf
+        self._spare_s = -inf
         self.crowded = False
         """Whether the loop has had many streams lately."""
         self.late_s = 0.0
@@ -109,6 +110,16 @@ class LoadMeter:
             if not self.busy:
                 await turn.aclose()
             yield
+
+    def admit_spare(self) -> bool:
+        """Whether there is room now for a handshake that can wait."""
+        if not self.crowded:
+            return True
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._spare_s + (PROBE_S if self.busy else ADMIT_GAP_S):
+            return False
+        self._spare_s = now_s
+        return True
 
     def _probe(self, due_s: float) -> None:
         loop = asyncio.get_running_loop()

@@ -48,3 +48,12 @@ async def test_while_primaries_wait_a_new_member_connects_later_but_within_its_t
     meter.primaries_wait()
     await asyncio.gather(connect(30), connect(0))
     assert connecting == [60, 0, 30]
+
+
+async def test_only_a_loop_with_many_members_makes_spare_connections_take_turns():
+    meter = LoadMeter()
+    assert [meter.admit_spare(), meter.admit_spare()] == [True, True]
+    meter.keep_measuring()
+    meter.primaries_wait()
+    assert not all(meter.admit_spare() for _ in range(100))
+    await eventually(meter.admit_spare)

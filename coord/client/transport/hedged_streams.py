@@ -277,13 +277,14 @@ class HedgedStreams:
             paths.make_main(path)
         self._search.end()
         if now >= self._check_spares_ms and path is paths.main:
-            self._check_spares_ms = now + self._pool.spare_check_ms()
             # Handshakes that can wait must not compete with the attempts of any member.
             slow = self.overloaded or now < paths.slow_until_ms
-            if not slow and not self._pool.unanswered.any(self._pool.clock.engine_s()):
-                paths.check_spares(path, now)
-            elif not paths.spares:  # This member would lose the most time if its node failed.
-                self._check_spares_ms = now
+            has_room = not slow and not self._pool.unanswered.any(self._pool.clock.engine_s())
+            # Many members of one process take turns. Those of separate ones must not all go at
+            # once when an overload ends, unless they would have no path if their node failed.
+            checked = has_room and paths.check_spares(path, now)
+            if checked or (paths.spares and not self.load.crowded):
+                self._check_spares_ms = now + self._pool.spare_check_ms()
 
     def _handle_redirect(self, path: StreamPath, endpoints: Sequence[str]) -> None:
         """The node is shutting down. Its stream becomes a spare, because acks may still arrive."""

@@ -127,8 +127,8 @@ class Paths:
             self.spares.append(self.main)
         self.main, self.returning = path, None
 
-    def check_spares(self, main: StreamPath, now: MemberMs) -> None:
-        """Keeps one idle stream to each of the best other nodes."""
+    def check_spares(self, main: StreamPath, now: MemberMs) -> bool:
+        """Keeps one idle stream to each of the best other nodes. False if one has to wait."""
         others = [name for name in self._pool.spare_endpoints() if name != main.stream.endpoint]
         missing = others[: self._pool.spares]
         for spare in self.spares[::-1]:
@@ -141,7 +141,10 @@ class Paths:
             elif unused:
                 self.close_spare(spare)
         for endpoint in missing:
+            if not (self._pool.is_connected(endpoint) or self.load.admit_spare()):
+                return False
             self.open_spare(endpoint)
+        return True
 
     async def close(self) -> None:
         streams = [path.stream for path in self.all()]
