@@ -13,9 +13,10 @@ from tools.bench.process_stats import cpu_ms
 from tools.bench.report import print_progress
 
 FIRST_MEMBERS = 100
-TOLERANCE = 8
-"""By how many points the load may be above its target."""
-REMOVALS_MAX = 3
+TOLERANCE = 5
+"""By how many points the load may be above its target. Beyond 80 %, members begin to renew less
+often, so that the load no longer shows what they ask for."""
+REMOVALS_MAX = 5
 """After that many, any load above the target is accepted."""
 MEASURE_S = 4
 PERIOD_S = 0.1
@@ -52,7 +53,7 @@ async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int
         if members.lost > lost or (used >= percent and (not_above or removals >= REMOVALS_MAX)):
             break
         removals += used > percent
-        growth = min(2, (percent + TOLERANCE / 4) / max(used, 1) - 1)
+        growth = min(2, (percent + TOLERANCE / 3) / max(used, 1) - 1)
         # A join costs as much as 30 heartbeats, and must not itself cause an overload.
         await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
     return used
