@@ -1,6 +1,6 @@
 """Leadership goes to the node with the best disk, and stays there."""
 
-from itertools import pairwise
+from itertools import pairwise, permutations
 
 import pytest
 
@@ -285,3 +285,15 @@ def test_a_large_request_commits_although_the_disks_are_slow(leader_s):
     cluster.run(1)
     cluster.propose(cluster.first, request)
     cluster.until(lambda: request in cluster.acknowledged, 8)
+
+
+@pytest.mark.parametrize(("sync_s", "leaders"), [(0.12, 1), (0.3, 1), (1.5, 2)])
+def test_in_a_lasting_overload_only_a_sync_that_threatens_leases_moves_the_leader(sync_s, leaders):
+    cluster = Disks()
+    report = peer_pb2.NodeReport(overloaded=True, free_bytes=100 * LIMIT)
+    for second in range(6):
+        for name, peer in permutations(cluster.members, 2):
+            cluster.members[name].engine.observe_report(peer, report)
+        cluster.sync_s = {cluster.first: sync_s * (second >= 2)}
+        cluster.run(1)
+    assert len(cluster.succession) == leaders
