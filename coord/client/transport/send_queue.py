@@ -123,12 +123,12 @@ class _Waiting:
             lead_s = rank * sender.lease_s / 10
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
 
-    def check_time(self, now_s: float, *, limited: bool) -> None:
+    def check_time(self, now_s: float, answer_s: float, *, limited: bool) -> None:
         if limited and self.is_dropping(now_s):
             self.dropped_s = now_s
         self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
         self.is_short = self.is_dropping(now_s) or any(
-            one.deadline_s - now_s < one.lease_s / 3 for *_, one in self.primaries
+            one.deadline_s - now_s - answer_s < one.lease_s / 3 for *_, one in self.primaries
         )
 
     def pop(self, now_s: float, answer_s: float) -> Sender | None:
@@ -389,7 +389,8 @@ class SendQueue:
                 self._poll_later()
                 self._load.keep_measuring()
                 answers = now_s < node.heard_s + SHORT_S
-                node.waiting.check_time(now_s, limited=answers and self._is_limited(node))
+                limited = answers and self._is_limited(node)
+                node.waiting.check_time(now_s, node.answer_s, limited=limited)
                 if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
                     self._load.primaries_wait()
                 if not self._is_limited(node):
