@@ -30,6 +30,8 @@ when all its sessions open at once."""
 Response = member_pb2.SessionResponse
 
 
+MOVED_RENEWALS: Final = 3
+"""Fewer renewals in a row through other nodes may be attempts after which the member has stayed."""
 WRITE_BATCH: Final = 100
 """Streams woken per iteration of the event loop: about 10 ms of writes."""
 
@@ -103,6 +105,8 @@ class Outbox:
         """Per session, the newest unacknowledged sequence received on this stream. Only the node
         that received a heartbeat acknowledges it; otherwise a session that has moved to another
         node would get each ack twice."""
+        self._renewed_elsewhere: dict[SessionId, int] = {}
+        """How often other nodes have renewed a session since its last heartbeat on this stream."""
         self._requests: deque[Response] = deque()
         """Release, drill and redirect requests. They are written after the roles, so that a member
         knows the term that a request refers to."""
@@ -137,22 +141,30 @@ class Outbox:
                 self._acks[session] = sequence
                 if newest == sequence:
                     del unacked[session]
-            elif newest >= 0 and self.owes_reply:
-                self._send_empty = True
+            else:
+                self._renewed_elsewhere[session] = self._renewed_elsewhere.get(session, 0) + 1
+                self._send_empty |= newest >= 0 and self.owes_reply
         if self._acks or self._send_empty:
             self._write_queue.add(self._wake)
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
-        self.queue_roles(session)
+        if not self._has_moved(session.id):
+            self.queue_roles(session)
 
     def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        self.queue_release(release_to_proto(session, slot, term, timeout_ms, reason))
+        if not self._has_moved(session.id):
+            self.queue_release(release_to_proto(session, slot, term, timeout_ms, reason))
+
+    def _has_moved(self, session: SessionId) -> bool:
+        """Its member keeps this stream as a spare, and need not hear everything from each node."""
+        return self._renewed_elsewhere.get(session, 0) >= MOVED_RENEWALS
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         self._acks.pop(session, None)
         self.unacked.pop(session, None)
+        self._renewed_elsewhere.pop(session, None)
         self._pending_roles.pop(session, None)
         message = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
         self._put(self._lifecycle, Response(closed=message))
@@ -180,6 +192,10 @@ class Outbox:
 
     # ---- called by MemberService ----
 
+    def resume(self, session: SessionId) -> bool:
+        """The session is in use on this stream. Returns whether it may have missed messages."""
+        return self._renewed_elsewhere.pop(session, 0) >= MOVED_RENEWALS
+
     def allow_waiting(self) -> None:
         """Heartbeats have arrived whose sender accepts a Waiting message."""
         self._checks_until_waiting = self._checks_until_waiting or 2
@@ -201,6 +217,7 @@ class Outbox:
 
     def queue_opened(self, session: Session) -> None:
         self._expected.discard(session.id)
+        self.resume(session.id)
         self._put(self._lifecycle, Response(opened=opened_to_proto(session, self._heartbeat_ms)))
         self.queue_roles(session)
 

@@ -336,7 +336,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         unacked = outbox.unacked
         for beat in beats:
             session, sequence = SessionId(beat.session_id), beat.sequence
-            if not is_attached(outbox, session):
+            if outbox.resume(session) or not is_attached(outbox, session):
                 self._attach(session, outbox, beat.roles_mark)
             try:
                 submit(session, sequence, decode_report(beat), decode_taken(beat))

@@ -9,6 +9,7 @@ import pytest
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
 from coord.client.aio import Member
 from coord.client.handoff import HandoffTracker
+from coord.core.commands import Renew
 from coord.errors import AlreadyExists
 from coord.server.admin.switchover import run_switchover
 from tests.support.server.member_stream import SessionClient
@@ -179,6 +180,27 @@ async def test_roles_are_not_resent_if_the_mark_is_current(serving: Any) -> None
         third = env.connect()
         await third.beat(opened.session_id, roles_mark=roles.mark + 2)
         assert await owned(third) == [(0, 1)]
+
+
+@pytest.mark.parametrize(("renewals", "is_told"), [(1, True), (5, False)])
+async def test_a_member_that_has_moved_hears_of_changes_when_it_returns(serving, renewals, is_told):
+    async with serving() as env:
+        env.node.create("payments")
+        first, second = env.connect(), env.connect()
+        primary = await first.join("payments", "gateway-1")
+        standby = (await second.join("payments", "gateway-2")).session_id
+        await second.beat(standby)
+        await second.read("acks")
+        for _ in range(renewals):
+            env.node.apply(Renew(handles=(env.node.state.handles[standby],), sequences=(2,)))
+        await first.send(close=member_pb2.Close(session_id=primary.session_id))
+        await first.read("closed")
+
+        await second.send(open=open_of("missing", "gateway-3"))
+        assert isinstance(await second.read(), member_pb2.Roles) == is_told
+        if not is_told:
+            await second.beat(standby)
+            assert await owned(second) == [(0, 2)]
 
 
 async def test_the_heartbeats_of_many_members_are_acked_in_one_message(serving: Any) -> None:
