@@ -19,6 +19,8 @@ class Backlog:
     waiting: frozenset[str]
     """The callers' addresses. One that has reset its connection counts only in `length`."""
     accepted: frozenset[str]
+    has_caller: bool
+    """An accepted connection is open at both ends."""
 
     def advanced_since(self, before: Self) -> bool:
         """Whether the program has accepted a connection."""
@@ -34,6 +36,7 @@ def read_backlog(host: str, port: int) -> Backlog | None:
     """None if no listener is visible in this network namespace. Blocks."""
     ips = set(_local_ips(host))
     lengths, waiting, accepted = [], set[str](), set[str]()
+    has_caller = False
     for _, local, peer, state, queues, _, _, _, _, inode, *_ in _sockets(port) if ips else ():
         ip = _parse_ip(local)
         if state == LISTEN and (ip.is_unspecified or ip in ips):
@@ -44,7 +47,10 @@ def read_backlog(host: str, port: int) -> Backlog | None:
             one.is_unspecified or one == ip for one in ips
         ):
             (waiting if inode == NO_INODE else accepted).add(peer)
-    return Backlog(sum(lengths), frozenset(waiting), frozenset(accepted)) if lengths else None
+            has_caller |= inode != NO_INODE and state == ESTABLISHED
+    if not lengths:
+        return None
+    return Backlog(sum(lengths), frozenset(waiting), frozenset(accepted), has_caller)
 
 
 def _local_ips(host: str) -> Iterator[IPv4Address | IPv6Address]:

@@ -5,13 +5,13 @@ import math
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
+from http import HTTPStatus
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from coord.agent.health.backlog import read_backlog
-from coord.agent.health.waiting import AnswerWaiter
+from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import About, Check, CheckKind
 from coord.agent.timeouts import DefaultMs, effective_ms, scaled
@@ -27,7 +27,6 @@ PROMPT_REST = 4
 """It is at least this many times the CPU time of an attempt, which competes with the program."""
 BODY_MAX = 1 << 20
 """An HTTP check reads this much of a response."""
-ACCEPT_POLL_S = 0.5
 GRPC_CONNECT_MS = 3_600_000
 """Replaces gRPC's own limit of 20 s, so that the check's applies."""
 
@@ -126,8 +125,8 @@ class Checks:
             case CheckKind.PROCESS:
                 return "the process is stopped" if _is_stopped(self._pid) else ""
             case CheckKind.TCP:
-                waits = check.name in self._waiters and not self._awaited(check.name)
-                return await _check_tcp(check.target[0], until_accepted=waits)
+                waiter = None if self._awaited(check.name) else self._waiters.get(check.name)
+                return await _check_tcp(check.target[0], waiter)
             case CheckKind.HTTP:
                 return await _check_http(check)
             case CheckKind.GRPC:
@@ -145,7 +144,7 @@ def _is_stopped(pid: int) -> bool:
     return process_stat(pid).state in ("T", "t")
 
 
-async def _check_tcp(address: str, *, until_accepted: bool) -> str:
+async def _check_tcp(address: str, waiter: AnswerWaiter | None) -> str:
     try:
         reader, writer = await asyncio.open_connection(*split_address(address))
     except ConnectionError as error:  # asyncio's own message omits the cause.
@@ -153,23 +152,10 @@ async def _check_tcp(address: str, *, until_accepted: bool) -> str:
     # A local port without a listener connects to itself if the kernel picks it as the source.
     is_echo = writer.get_extra_info("sockname") == writer.get_extra_info("peername")
     with closing(writer), suppress(OSError):
-        if until_accepted and not writer.is_closing():
+        if waiter and not writer.is_closing():
             writer.write_eof()
-            await _wait_until_accepted(address, reader)
+            await waiter.until_accepted(reader)
     return f"nothing listens at {address}" if is_echo else ""
-
-
-async def _wait_until_accepted(address: str, reader: asyncio.StreamReader) -> None:
-    """The kernel completes connections for a hung program too. Most programs close one that has
-    ended, which is cheaper to see than the backlog."""
-    while True:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(ACCEPT_POLL_S):
-                await reader.read(1)
-            return
-        backlog = await asyncio.to_thread(read_backlog, *split_address(address))
-        if not (backlog and backlog.length):
-            return
 
 
 async def _check_http(check: Check) -> str:
@@ -181,6 +167,8 @@ async def _check_http(check: Check) -> str:
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as http,
         http.get(check.target[0], ssl=tls, allow_redirects=not expects_redirect) as response,
     ):
+        if response.status == HTTPStatus.TOO_MANY_REQUESTS and not (check.status or check.body):
+            raise Overloaded(f"status {response.status}")
         if response.status >= 400 if not check.status else response.status != check.status:
             return f"status {response.status}"
         body = bytearray()
@@ -207,6 +195,9 @@ async def _check_grpc(check: Check) -> str:
                 health_pb2.HealthCheckRequest()
             )
         except grpc.aio.AioRpcError as error:
-            return error.details() or error.code().name
+            failure = error.details() or error.code().name
+            if error.code() == grpc.StatusCode.RESOURCE_EXHAUSTED:
+                raise Overloaded(failure) from None
+            return failure
     serving = response.status == health_pb2.HealthCheckResponse.SERVING
     return "" if serving else health_pb2.HealthCheckResponse.ServingStatus.Name(response.status)

@@ -5,6 +5,7 @@ A restart does not cure load. So a run stays open, and no others join it in the 
 
 import asyncio
 import logging
+import os
 import re
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -13,6 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from coord.agent.health.backlog import Backlog, read_backlog
+from coord.agent.process import procfs
 from coord.agent.settings import Check, CheckKind
 from coord.agent.timeouts import HUNG_S, effective_ms, scaled
 from coord.net.addresses import split_address
@@ -24,10 +26,15 @@ RETRY_S: Final = 5.0
 ACCEPT_GAP_S: Final = 25.0
 """A program that accepts waiting connections this often is working. gunicorn replaces a hung worker
 after 30 s, and the new one accepts a connection too."""
+ACCEPT_POLL_S: Final = 0.5
 START_GROWTH: Final = 5
 """A starting program may never answer an early request, so the limit begins short and grows."""
 SLOW_SHOWN_S: Final = 10.0
 """So that the warning does not come and go with every run."""
+
+
+class Overloaded(Exception):
+    """The program has answered that it has too many requests."""
 
 
 class AnswerWaiter:
@@ -44,13 +51,21 @@ class AnswerWaiter:
         self._start_factor = 1
         self._accepting = False
         """During this run, the program was working through its backlog when last seen."""
+        self._queued = False
+        """This run of a TCP check has found room in the backlog."""
+        self._has_accepted = False
+        self._blocked: set[tuple[bytes, ...]] | None = None
+        """A database's threads that have waited for a disk ever since it ceased to answer."""
 
     async def wait(self, run: Awaitable[str], *, starting: bool) -> str:
         """Returns the run's error, or why it was given up; empty if it passed."""
         answer = asyncio.ensure_future(run)
-        self._accepting = False
+        self._accepting = self._queued = False
         try:
             failure = await (self._while_starting if starting else self._while_ready)(answer)
+        except Overloaded:
+            self._note_slow("is rejected because of too many requests")
+            failure = ""
         except OSError as error:
             # The kernel gives up a connection that never finds room in the backlog.
             if not self._accepting or isinstance(error.__cause__ or error, ConnectionRefusedError):
@@ -59,11 +74,26 @@ class AnswerWaiter:
         finally:
             answer.cancel()
         if not failure:
-            self._silent_s = 0
+            self._silent_s, self._blocked = 0, None
             if self.warning and self._now() - self._slow_at_s >= SLOW_SHOWN_S:
                 log.info("check '%s' is no longer slow", self._check.name)
                 self.warning = ""
         return failure
+
+    async def until_accepted(self, reader: asyncio.StreamReader) -> None:
+        """For a TCP check: the kernel completes connections for a hung program too. Most programs
+        close one that has ended, which is cheaper to see than the backlog."""
+        self._queued = True
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ACCEPT_POLL_S):
+                    with suppress(ConnectionError):
+                        await reader.read(1)
+                break
+            backlog = await asyncio.to_thread(_backlog_of, self._check)
+            if not (backlog and backlog.length):
+                break
+        self._has_accepted = True
 
     async def _while_starting(self, answer: asyncio.Future[str]) -> str:
         limit_ms = effective_ms(self._check.timeout_ms) * self._start_factor
@@ -76,18 +106,23 @@ class AnswerWaiter:
     async def _while_ready(self, answer: asyncio.Future[str]) -> str:
         step_ms = effective_ms(self._check.timeout_ms)
         limit_s = max(scaled(HUNG_S), self._silent_s + scaled(RETRY_S))
-        stopped, backlog, gap_s = _stop_mark(self._pid), None, 0.0
+        stopped, backlog, gap_s = _state_mark(self._pid, b"T"), None, 0.0
         sampled_s = self._now()
         while not await _is_done(answer, step_ms / 1000):
             before, backlog = backlog, await asyncio.to_thread(_backlog_of, self._check)
-            was_stopped, stopped = stopped, _stop_mark(self._pid)
+            was_stopped, stopped = stopped, _state_mark(self._pid, b"T")
+            if self._check.by_driver and self._blocked != set():
+                blocked = await asyncio.to_thread(_blocked_threads, self._pid)
+                self._blocked = blocked & (self._blocked or blocked)
             if answer.done():
                 break
+            if self._blocked:
+                return "no answer, and the server waits for a disk"
             if stopped and stopped == was_stopped:
                 return "no answer, and the process is stopped"
             if before and not backlog:
                 return "no answer, and the port is closed"
-            self._note_slow(step_ms)
+            self._note_slow(f"takes more than {step_ms} ms")
             # Limited, so that a pause of the whole host is not held against the program.
             waited_s, sampled_s = min(self._now() - sampled_s, scaled(RETRY_S)), self._now()
             self._silent_s += waited_s
@@ -100,15 +135,20 @@ class AnswerWaiter:
                 gap_s = 0
             self._accepting &= gap_s <= scaled(ACCEPT_GAP_S)
             if self._silent_s >= limit_s:
-                return f"no answer for {self._silent_s:.0f} s"
+                return "" if self._may_work(backlog) else f"no answer for {self._silent_s:.0f} s"
         return answer.result()
 
-    def _note_slow(self, limit_ms: int) -> None:
+    def _may_work(self, backlog: Backlog | None) -> bool:
+        """Whether a program that leaves a TCP check in its backlog may be in a long request, or may
+        listen only to show that it runs."""
+        if not (self._queued and backlog):
+            return False
+        return backlog.has_caller or not (self._has_accepted or backlog.accepted)
+
+    def _note_slow(self, symptom: str) -> None:
         self._slow_at_s = self._now()
         if not self.warning:
-            self.warning = (
-                f"the program is slow: check '{self._check.name}' takes more than {limit_ms} ms"
-            )
+            self.warning = f"the program is slow: check '{self._check.name}' {symptom}"
             log.warning("%s", self.warning)
 
 
@@ -126,11 +166,21 @@ def _backlog_of(check: Check) -> Backlog | None:
     return None
 
 
-def _stop_mark(pid: int) -> list[bytes]:
-    """Empty unless a signal has stopped the process. It changes if the process runs in between, as
-    one does that is throttled with signals."""
+def _blocked_threads(root: int) -> set[tuple[bytes, ...]]:
+    """The marks of a process tree's threads that are in uninterruptible sleep."""
+    pids, marks = [root], set[tuple[bytes, ...]]()
+    for pid in pids:
+        pids.extend(procfs.children(pid))
+        with suppress(OSError):
+            marks.update(_state_mark(int(one), b"D") for one in os.listdir(f"/proc/{pid}/task"))
+    return marks - {()}
+
+
+def _state_mark(thread: int, state: bytes) -> tuple[bytes, ...]:
+    """Empty unless the thread is in this state. It changes if the thread runs in between, as one
+    does that is throttled with signals, or whose disk is only slow."""
     with suppress(OSError):
-        status = Path(f"/proc/{pid}/status").read_bytes()
-        if b"\nState:\tT" in status:
-            return re.findall(rb"ctxt_switches:.*", status)
-    return []
+        status = Path(f"/proc/{thread}/status").read_bytes()
+        if b"\nState:\t" + state in status:
+            return tuple(re.findall(rb"(?:\nPid|ctxt_switches):.*", status))
+    return ()

@@ -1,22 +1,31 @@
 """Checks without a timeout tell slow programs from hung ones."""
 
 import asyncio
+import os
 import signal
 import socket
 import sys
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 
+import grpc
 import pytest
+from grpc_health.v1 import health, health_pb2_grpc
 
 from coord.agent import timeouts
 from coord.agent.health.checks import Checks
+from coord.agent.process import procfs
 from coord.agent.settings import About, Check, CheckKind
+from coord.system.process import process_stat
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
 DEFAULT = timeouts.DefaultMs(1000)
-KINDS = [CheckKind.HTTP, CheckKind.TCP, CheckKind.GRPC]
+BLOCKED = """
+import os, sys
+os.posix_spawnp("true", ["true"], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, sys.argv[1], 0, 0)])
+"""
+"""Sleeps uninterruptibly, as on a hung disk, until the named pipe has a writer."""
 
 
 @pytest.fixture(autouse=True)
@@ -35,8 +44,8 @@ def listener():
 async def checking(listener, kind=CheckKind.HTTP, *, pid=0, starting=False, **settings):
     """Yields the checks, and a queue with each run's failure."""
     target = f"{'http://' * (kind == CheckKind.HTTP)}127.0.0.1:{listener.getsockname()[1]}"
-    settings = {"timeout_ms": DEFAULT, "interval_ms": 10, **settings}
-    check, results = Check(name="it", kind=kind, target=(target,), **settings), asyncio.Queue()
+    settings = {"timeout_ms": DEFAULT, "interval_ms": 10, "target": (target,), **settings}
+    check, results = Check(name="it", kind=kind, **settings), asyncio.Queue()
     checks = Checks(
         (check,), None, lambda *result: results.put_nowait(result[2]), awaited=lambda _: starting
     )
@@ -74,11 +83,95 @@ async def test_a_program_that_is_slow_from_its_start_becomes_ready(listener):
         assert "" in [await results.get() for _ in range(3)]
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [CheckKind.HTTP, CheckKind.GRPC])
 async def test_a_program_that_accepts_nothing_is_hung(listener, kind):
     async with checking(listener, kind) as (_, results):
         for _ in range(3):
             assert "no answer for" in await results.get()
+
+
+async def test_a_tcp_check_passes_during_a_long_request_until_its_caller_gives_up(listener):
+    with socket.create_connection(listener.getsockname()) as caller, listener.accept()[0]:
+        async with checking(listener, CheckKind.TCP) as (checks, results):
+            assert await results.get() == ""
+            assert checks.warnings()
+            caller.close()
+            for _ in range(3):
+                assert "no answer for" in await results.get()
+
+
+async def test_a_tcp_check_fails_for_a_program_that_has_ceased_to_accept(listener):
+    async with checking(listener, CheckKind.TCP) as (_, results):
+        (await asyncio.to_thread(listener.accept))[0].close()
+        assert await results.get() == ""
+        assert "no answer for" in await results.get()
+
+
+async def test_a_program_that_never_accepts_passes_a_tcp_check_until_its_backlog_is_full(listener):
+    listener.listen(0)
+    async with checking(listener, CheckKind.TCP) as (_, results):
+        assert await results.get() == ""
+        assert "no answer for" in await results.get()
+
+
+@pytest.mark.parametrize(
+    ("status", "settings", "failure"),
+    [
+        (429, {}, ""),
+        (429, {"status": 200}, "status 429"),
+        (429, {"body": "up"}, "status 429"),
+        (429, {"timeout_ms": 60_000}, "status 429"),
+        (503, {}, "status 503"),
+    ],
+)
+async def test_too_many_requests_are_no_failure_by_default(listener, status, settings, failure):
+    async def reject(reader, writer):
+        with closing(writer):
+            await reader.read(1000)
+            writer.write(b"HTTP/1.0 %d No\r\n\r\n" % status)
+
+    server = await asyncio.start_server(reject, sock=listener)
+    async with server, checking(listener, **settings) as (checks, results):
+        assert await results.get() == failure
+        assert failure or checks.warnings()
+
+
+async def test_a_grpc_server_at_its_limit_is_only_slow(listener, monkeypatch):
+    class Full(health.aio.HealthServicer):
+        async def Check(self, request, context):  # noqa: N802
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many calls")
+
+    monkeypatch.setattr(timeouts, "_factor", 1)
+    server = grpc.aio.server()
+    health_pb2_grpc.add_HealthServicer_to_server(Full(), server)
+    target = (f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}",)
+    await server.start()
+    try:
+        async with checking(listener, CheckKind.GRPC, target=target) as (checks, results):
+            assert await results.get() == ""
+            assert checks.warnings()
+    finally:
+        await server.stop(None)
+
+
+async def test_a_database_is_not_waited_for_while_its_disk_hangs(listener, tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    command = ("sh", "-c", '"$@"; true', "sh", sys.executable, "-ISc", BLOCKED, pipe)
+    server = await asyncio.create_subprocess_exec(*command, start_new_session=True)
+    try:
+        (worker,) = await eventually(lambda: procfs.children(server.pid))
+        await eventually(lambda: procfs.children(worker) and process_stat(worker).state == "D")
+        async with checking(listener, pid=server.pid, by_driver=True) as (_, results):
+            for _ in range(3):
+                assert "waits for a disk" in await results.get()
+            pipe.write_text("")
+            while "waits for a disk" in (failure := await results.get()):
+                pass
+            assert "no answer for" in failure
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(server.pid, signal.SIGKILL)
+        await server.wait()
 
 
 async def test_accepting_without_answering_passes_only_a_tcp_check(listener):
