@@ -21,11 +21,13 @@ class ExitCause(NamedTuple):
 
 @dataclass(slots=True)
 class FailedStarts:
-    """Consecutive starts after which the program exited by itself without having worked."""
+    """Consecutive starts after which the program exited or timed out without having worked."""
 
     count: int = 0
     reason: str = ""
     """Of the last one."""
+    observed: bool = False
+    """See `ExitCause`."""
     steady_ms: int = STEADY_MS
     """How long the next start must last to show that the fault is gone."""
     backoffs: int = 0
@@ -34,10 +36,10 @@ class FailedStarts:
     def repeated(self) -> bool:
         return self.count > 1
 
-    def add(self, reason: str, seemed_ready_ms: int) -> None:
+    def add(self, reason: str, seemed_ready_ms: int, *, observed: bool) -> None:
         """`seemed_ready_ms` is how long the program ran, or 0 if it never became ready."""
         self.count += 1
-        self.reason = reason
+        self.reason, self.observed = reason, observed
         self.steady_ms = STEADY_MS + (seemed_ready_ms * 3 // 2 if self.repeated else 0)
 
     def next_backoff_ms(self) -> int:

@@ -265,6 +265,8 @@ class Supervisor:
             return "the program is stopping"
         if self.phase != Phase.READY:
             return "the program is starting"
+        if self._doubts_checks() and not self._serving and self.change is None:
+            return f"restarting: {self._failed_starts.reason}"
         if grant != self.active_grant or not self._serving:
             return "the program is being promoted"
         return self._missing_address()
@@ -325,7 +327,7 @@ class Supervisor:
             self._retry_ms,
             self._start_deadline_ms(),
         ]
-        if self.problem:
+        if self.problem or self._doubts_checks():
             times += [self._started_ms + self._failed_starts.steady_ms, self._backoff_until_ms]
         return min((at_ms for at_ms in times if at_ms > now), default=None)
 
@@ -492,7 +494,8 @@ class Supervisor:
         if expected or retry:
             actions = []
         elif cause and is_failed_start(cause, ran_ms, ready=ready, has_checks=has_checks):
-            actions = self._handle_failed_start(now, f"{reason}; {cause.text}", ran_ms * ready)
+            reason = f"{reason}; {cause.text}"
+            actions = self._handle_failed_start(now, reason, ran_ms * ready, cause.observed)
         else:
             actions = self._handle_failure(now, reason)
         return actions + self._reconcile(now)
@@ -634,7 +637,11 @@ class Supervisor:
         if self.phase == Phase.STARTING and late:
             reason = self._describe_late_start()
             if not self.paused:
-                actions += [*self._handle_failure(now, reason), *self._stop(reason)]
+                if self.rules.always:
+                    actions += self._handle_failure(now, reason)
+                else:
+                    actions += self._handle_failed_start(now, reason)
+                actions += self._stop(reason)
             elif not self._overdue:
                 self._overdue = True
                 actions.append(_log_tolerated(reason))
@@ -713,8 +720,10 @@ class Supervisor:
         self._followed = None
         if not self.rules.always:
             self._restart_reason = ""
+            failure = self.problem or self._late
             self._awaited_ms, self._late = None, ""
-            if self.problem and self._failed_starts.repeated:
+            if failure and self._failed_starts.repeated:
+                self.problem = failure
                 self._backoff_until_ms = now + self._failed_starts.next_backoff_ms()
                 # It takes a moment until the next owner is known.
                 self._resume_ms = now + UNHEALTHY_MS
@@ -744,6 +753,8 @@ class Supervisor:
             return [ReportHealth(True)]
         if self.phase != Phase.READY or not self._joined:
             return []
+        if self._doubts_checks() and not self.is_steady(now):
+            return []
         if self.active_grant is not None and not self._serving:
             if RoleChange.PROMOTE in self.rules.role_changes:
                 self.change = RoleChange.PROMOTE
@@ -760,6 +771,12 @@ class Supervisor:
                 self.change = RoleChange.STANDBY
                 return [ChangeRole(RoleChange.STANDBY, None)]
         return []
+
+    def _doubts_checks(self) -> bool:
+        """Whether the program gets its role only once it is steady. Until it exits again, another
+        process on its port may answer its checks, and would get its hooks and callers."""
+        starts = self._failed_starts
+        return starts.repeated and (starts.observed or bool(self.problem))
 
     def _hold_addresses(self, grant: Grant | None) -> list[Action]:
         if grant == self.holding:
@@ -799,11 +816,13 @@ class Supervisor:
             return self._step_down(reason)
         return [*self._handle_failure(now, reason), *self._stop(reason)]
 
-    def _handle_failed_start(self, now: MemberMs, reason: str, ready_ms: int) -> list[Action]:
+    def _handle_failed_start(
+        self, now: MemberMs, reason: str, ready_ms: int = 0, observed: bool = False
+    ) -> list[Action]:
         """Rule 8. A reason is logged only when it changes."""
         starts, had_problem = self._failed_starts, bool(self.problem)
         is_known = reason == starts.reason
-        starts.add(reason, ready_ms)
+        starts.add(reason, ready_ms, observed=observed)
         actions = self._restart_or_step_down(now, reason)
         if starts.repeated and not self.rules.always:
             actions = [action for action in actions if not isinstance(action, StepDown)]

@@ -92,4 +92,4 @@ async def test_a_program_that_misses_its_start_timeout_keeps_the_slot_only_while
         async with coord.Member(agents.group, "b", endpoints=agents.endpoints) as standby:
             await eventually(standby.is_primary)
             assert standby.term() == first.term + 1
-            await late.until(role="standby")
+        await late.until(term=first.term + 2)  # A vacancy ends its backoff.

@@ -364,6 +364,67 @@ def test_a_member_that_could_not_start_backs_off_while_another_has_the_slot(owne
         assert harness.do("promoted", Grant(0, term + 1)) == [Start(Grant(0, term + 1))]
 
 
+def time_until_healthy(harness):
+    began = harness.now
+    while not reports(harness)[-1]:
+        harness.wait(harness.supervisor.wake_at(harness.now) - harness.now)
+    harness.renew()
+    return harness.now - began
+
+
+def test_a_member_whose_program_is_never_ready_backs_off():
+    harness = starting()
+    for term, wait_s in enumerate([0, 30, 60, 120], 1):
+        harness.wait(100)
+        harness.do("demoted", Grant(0, term))
+        harness.exit()
+        harness.do("follow", "b")
+        assert time_until_healthy(harness) == 1000 * wait_s
+        harness.do("promoted", Grant(0, term + 1))
+        harness.do("started")
+
+
+def test_the_last_member_keeps_its_slot_while_its_program_is_never_ready():
+    harness = starting()
+    for _ in range(6):
+        harness.wait(100)
+        harness.exit()
+        pass_time(harness, 5000)
+        harness.do("started")
+    assert StepDown(0) not in harness.done
+    assert set(reports(harness)) == {False}
+
+
+@pytest.mark.parametrize("always", [False, True])
+def test_a_member_whose_promotions_fail_backs_off(always):
+    harness = Harness(always=always, role_changes=frozenset(RoleChange) - {RoleChange.STANDBY})
+    harness.renew()
+    for term, wait_s in enumerate([1, 2, 4, 8, 16, 30, 30], 1):
+        harness.do("promoted", Grant(0, term))
+        harness.do("started")
+        assert harness.do("role_change_finished", False, "exit code 1") == [StepDown(0)]
+        harness.do("demoted", Grant(0, term))
+        if harness.do("role_change_finished", True) != [Stopped()]:
+            harness.exit()
+        assert time_until_healthy(harness) == 1000 * wait_s
+
+
+@pytest.mark.parametrize("failures", [2, 4])
+def test_after_a_taken_port_a_program_serves_only_once_it_outlasts_its_failed_starts(failures):
+    harness = primary(always=False, checks={"tcp": CheckRule()})
+    fail_starts(harness, failures, 4000)
+    pass_time(harness, 1000)
+    harness.do("started")
+    harness.do("checked", "tcp", True)
+    pass_time(harness, 6900)
+    assert not harness.supervisor.serves(harness.now)
+    assert "taken" in harness.supervisor.not_serving
+    assert harness.supervisor.wake_at(harness.now) == harness.now + 100
+    harness.wait(100)
+    assert harness.supervisor.serves(harness.now)
+    assert not harness.supervisor.not_serving
+
+
 @pytest.mark.parametrize(("restarts", "ran_ms"), [(0, 0), (3, 2000)])
 def test_a_single_exit_and_crashes_of_a_working_program_cause_a_step_down(restarts, ran_ms):
     harness = primary(always=False, restarts=restarts, checks={"tcp": CheckRule()})
