@@ -214,7 +214,9 @@ class GroupMembership:
         primary, other = self.primary(), self._other_primary()
         self._failsafe.primary = primary
         name, term = (other.member, other.term) if other else ("", 0)
-        self._apply(self._supervisor.follow(now, name, term))
+        runner = self.member._runner
+        any_vacant = runner is not None and len(runner.owners) < runner.listed_slots
+        self._apply(self._supervisor.follow(now, name, term, any_vacant))
         awaits_grant = self._accepted is None and (primary != other or self.member.terms())
         if self._tracker.paused is not None and not awaits_grant:
             self._informed.set()

@@ -181,6 +181,7 @@ class Supervisor:
         self.lease_ms = 0
         self._primary = ""
         self._primary_term = 0
+        self._any_vacant = True
         self._joined = False
         self._offline = False
         """The program may run as a standby although the member has not joined."""
@@ -434,8 +435,11 @@ class Supervisor:
         )
         return deadline + self._reconcile(now)
 
-    def follow(self, now: MemberMs, primary: str, term: int = 0) -> list[Action]:
-        """`primary` is the other member that is primary; empty if there is none."""
+    def follow(
+        self, now: MemberMs, primary: str, term: int = 0, any_vacant: bool = False
+    ) -> list[Action]:
+        """`primary` is the other member that owns slot 0; empty if there is none."""
+        self._any_vacant = any_vacant or not primary
         if term and self._primary_term not in (0, term):
             self._followed = None  # Even the same member may have another address by now.
         self._primary, self._primary_term = primary, term or self._primary_term
@@ -792,7 +796,7 @@ class Supervisor:
             return False
         if self.rules.always or (self.active_grant and self._failed_starts.repeated):
             return self.is_steady(now)
-        return now >= self._backoff_until_ms or not self._primary
+        return now >= self._backoff_until_ms or self._any_vacant
 
     def _stop(self, reason: str) -> list[Action]:
         if self.phase in (Phase.DOWN, Phase.STOPPING):

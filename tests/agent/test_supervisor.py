@@ -350,13 +350,15 @@ def test_a_program_that_cannot_start_is_explained_once_and_failed_until_it_runs(
     assert reports(harness)[-1]
 
 
-@pytest.mark.parametrize(("owner", "waits_s"), [("b", [30, 60, 120, 120]), ("", [1, 1])])
+@pytest.mark.parametrize(
+    ("owner", "waits_s"), [(["b"], [30, 60, 120, 120]), ([""], [1, 1]), (["b", 1, True], [1, 1])]
+)
 def test_a_member_that_could_not_start_backs_off_while_another_has_the_slot(owner, waits_s):
     harness = primary(always=False)
     for term, wait_s in enumerate(waits_s, 1):
         fail_starts(harness, 4)
         harness.do("demoted", Grant(0, term))
-        harness.do("follow", owner)
+        harness.do("follow", *owner)
         pass_time(harness, 1000 * wait_s - 100)
         assert not reports(harness)[-1]
         pass_time(harness, 100)
