@@ -73,11 +73,17 @@ class Host(Programs):
                 wait_for(lambda: switch(request, TIMEOUT_S), ignoring=(grpc.RpcError,))
                 wait_for(other.is_primary, program.output)
             wait_for(working, program.output, interval_s=0.1)
-            assert "Traceback" not in program.output()
+            assert not has_traceback(program.output()), program.output()
             program.process.send_signal(signal.SIGINT if status == CTRL_C else signal.SIGTERM)
             output = program.finish(status)
-            assert status == CTRL_C or "Traceback" not in output
+            assert status == CTRL_C or not has_traceback(output), output
             assert client.primary(group) is None, "it did not release its role"
+
+
+def has_traceback(output):
+    """http.server also prints one if an example's caller hangs up without reading a 503's body."""
+    hangups = output.count("self._sock.sendall(b)")
+    return output.count("Traceback") > hangups
 
 
 @runs("scheduler.py", "worker.py", "consumer.py", "parser.py", "jobs.py")
