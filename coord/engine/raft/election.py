@@ -29,7 +29,7 @@ from collections.abc import Callable
 from math import inf
 
 from coord.core.ids import NodeName
-from coord.engine.interface import majority
+from coord.engine.interface import DiskGrade, majority
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.membership import Membership
@@ -75,7 +75,7 @@ class Elections:
     """Decides when this node campaigns, and answers the vote requests of others."""
 
     core: RaftCore
-    has_better_candidate: Callable[[], bool]
+    has_better_candidate: Callable[[DiskGrade], bool]
 
     def __init__(
         self,
@@ -199,7 +199,7 @@ class Elections:
             self.core.campaign()
 
     def _on_timeout(self) -> None:
-        if self._deferred or not (self._led_last or self.has_better_candidate()):
+        if self._deferred or not (self._led_last or self.has_better_candidate(DiskGrade.HEALTHY)):
             self.core.reset_election_timer()
             self._start_pre_vote()
         else:
@@ -218,10 +218,11 @@ class Elections:
         self._should_campaign = self._is_transferee = True
 
     def on_invitation(self) -> None:
-        """The leader's links are slow; see `slow_links`."""
-        if self._backoff.has_just_stalled():
+        """The leader's links are slow; see `slow_links`. Any node whose disk works now accepts,
+        because the one with the best disk may have slow links too."""
+        if self._backoff.has_just_stalled() or self.has_better_candidate(DiskGrade.RECENTLY_SLOW):
             return
-        if self.may_campaign and not (self._should_campaign or self.has_better_candidate()):
+        if self.may_campaign and not self._should_campaign:
             self._invited_round = self._pre_vote.number + 1
             self._invited_until_s = self._clock.engine_s() + self._election_min_s / 2
             self._start_pre_vote()

@@ -93,10 +93,12 @@ class Handover:
     def _voters(self) -> list[NodeName]:
         return list(filter(self._replicator.core.is_connected, self._replicator.membership.voters))
 
-    def has_better_candidate(self) -> bool:
+    def has_better_candidate(self, good_enough: DiskGrade) -> bool:
         """Another voter should win the next election. The lost leader is not expected to."""
         grade, lost = self._health.grade, self._replicator.core.leader()
-        return any(self.grade_of(peer) < grade for peer in self._voters() if peer != lost)
+        return grade > good_enough and any(
+            self.grade_of(peer) < grade for peer in self._voters() if peer != lost
+        )
 
     def choose_successor(self) -> NodeName | None:
         """The peer to which this node should transfer its leadership now, if there is one."""

@@ -232,6 +232,28 @@ def test_a_healthy_node_wins_the_election():
         assert cluster.wait_for_leader() == healthy
 
 
+@pytest.mark.parametrize("grade", [DiskGrade.LOW, DiskGrade.RECENTLY_SLOW])
+def test_a_better_disk_behind_slow_links_does_not_keep_a_slow_leader(grade):
+    cluster = Disks(5)
+    distant, *near = cluster.others
+    for name in near:
+        if grade is DiskGrade.LOW:
+            cluster.leave_free(name, LIMIT // 2)
+        else:
+            cluster.sync_s = {name: 0.25}
+        cluster.run(0.4)
+        cluster.sync_s = {}
+        cluster.run(0.7)
+    assert {cluster.status(name).disk for name in near} == {grade}
+    for step in range(1, 11):
+        for pair, link in cluster.links.items():
+            if {cluster.first, distant} & set(pair):
+                link.delay_s = 0.04 * step
+        cluster.run(0.1)
+    cluster.run(3)
+    assert cluster.succession in [[cluster.first, name] for name in near]
+
+
 def test_an_unhealthy_node_leads_if_no_other_can():
     cluster = Disks()
     low, behind = cluster.others
