@@ -1,4 +1,4 @@
-"""The manual refers only to files, sections and keys that exist."""
+"""The manual refers only to files, sections and keys that exist, and describes one release."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,8 @@ import pytest
 from coord.config import parse, tables
 
 ROOT = Path(__file__).parent.parent
-PAGES = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*/README.md")]
+READMES = [ROOT / "README.md", ROOT / "deploy/README.md", *ROOT.glob("examples/*/README.md")]
+PAGES = [*READMES, *ROOT.glob("docs/**/*.md")]
 pages = pytest.mark.parametrize("page", sorted(PAGES), ids=lambda page: str(page.relative_to(ROOT)))
 
 
@@ -36,6 +37,15 @@ def test_quoted_source_paths_exist(page):
     assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
+def test_only_the_pages_on_upgrades_name_releases():
+    """The protocol may too: a client in another language has to work with older nodes."""
+    allowed = {"upgrade-notes.md", "compatibility.md", "protocol.md"}
+    version = re.compile(r"(?<![\d.])(?<!PySyncObj\) )0\.\d+\.\d+(?!\.?\d)")
+    measured = re.compile(r"^<!-- bench: .*?^<!-- end -->", re.M | re.S)
+    naming = {page.name for page in PAGES if version.search(measured.sub("", page.read_text()))}
+    assert naming == allowed
+
+
 def test_the_index_lists_every_page():
     docs = ROOT / "docs"
     listed = re.findall(r"^- \[.+?\]\((.+?)\): ", (docs / "index.md").read_text(), re.M)
@@ -44,9 +54,9 @@ def test_the_index_lists_every_page():
 
 
 def test_every_deployment_file_is_listed():
-    page = (ROOT / "docs/how-to/deployment-files.md").read_text()
+    page = (ROOT / "deploy/README.md").read_text()
     files = [*ROOT.glob("deploy/**/*"), *ROOT.glob("examples/kubernetes/*.yaml")]
-    names = [str(file.relative_to(ROOT)) for file in files if file.is_file()]
+    names = [str(file.relative_to(ROOT)) for file in files if file.is_file() and file not in PAGES]
     assert [name for name in names if f"| `{name}` |" not in page] == []
 
 

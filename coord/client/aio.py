@@ -214,11 +214,13 @@ class Member(MemberAliases):
 
     def is_primary(self, slot: int = 0) -> bool:
         """Whether this process owns the slot right now. Each call compares the clock with the
-        lease's deadline, without asking a node. Always false in a forked child. Thread-safe."""
+        lease's deadline, without asking a node. Always false in a forked child, and for a slot
+        that the group does not have. Thread-safe."""
         return self.term(slot) is not None
 
     def term(self, slot: int = 0) -> int | None:
-        """The slot's term (its fencing token), or None if this member is not its primary."""
+        """The slot's term (its fencing token), or None if this member is not its primary.
+        Thread-safe."""
         if (runner := self._runner) is None:
             return None
         term = runner.ownership.term(slot)
@@ -349,7 +351,7 @@ class Member(MemberAliases):
         *,
         replication: Replication | None = None,
     ) -> None:
-        """Sets the status that heartbeats carry from now on.
+        """Sets the status that heartbeats carry from now on. Thread-safe.
 
         `health` is "healthy", "degraded" or "failed", and `detail` says why. A primary that
         reports "failed" does not count as serving. `progress` is how recent the member's data is
@@ -392,11 +394,13 @@ class Member(MemberAliases):
         raises AlreadyExists if the other process keeps renewing that lease, NotFound if there is no
         such group, and Unavailable if no node answers for `open_timeout_ms`.
 
-        A start that fails or is cancelled closes the member first, and may be repeated. Until it is
-        closed, the member belongs to this event loop, and raises Conflict in any other.
+        A start that fails or is cancelled closes the member first, and may be repeated. It waits
+        briefly to end a session that it has requested, which otherwise ends with its lease. Until
+        it is closed, the member belongs to this event loop, and raises Conflict in any other.
 
         With `join_in_background`, it neither waits for a node nor raises these errors. It still
-        raises for a mistake on this host, such as a certificate file that does not exist.
+        raises for a mistake on this host, such as a certificate file that does not exist. If
+        `token` is a function, however, the credentials are read and retried in the background.
         """
         fork.require_usable_grpc()
         if self._loop.claim():

@@ -4,8 +4,6 @@ The highest term seen is stored in the name of an empty file next to the guarded
 atomically, but a crash can tear content. A writer creates a temporary file, checks the term, and
 renames the file. A newer term stores its mark and then deletes older temporary files. So an old
 writer either sees the mark or fails to rename, and nobody has to wait for one that is frozen.
-
-Releases up to 0.2.0 rely on an exclusive lock instead. Writers share that lock to exclude them.
 """
 
 import errno
@@ -105,6 +103,7 @@ def _locked(path: Path) -> Iterator[int]:
         cleanup.callback(os.close, descriptor)
         if created:
             _copy_metadata(path, descriptor, add_mode=0o600)
+        # Releases up to 0.2.0 rely on an exclusive lock. Writers share it to exclude them.
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         # Closing alone would leave the lock with a child that was forked meanwhile.
         cleanup.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)

@@ -1,4 +1,4 @@
-"""Follows the set-up guides of the databases on the cluster that the install guide builds.
+"""Follows the set-up guide of the databases on the cluster that the install guide builds.
 
 Each machine is a directory, into which the guides' absolute paths are moved, and each address is a
 local port. Nothing is installed: of setup-debian's plan, only the `install` and `systemctl`
@@ -28,6 +28,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 BIN = Path(sys.executable).parent
 NODES = ("n1", "n2", "n3")
+SET_UP = "databases/set-up.md"
 RECOVERY = "databases/point-in-time-recovery.md"
 COORD_GID = "64321"
 """Stands for the group coord, which setup-debian would create."""
@@ -151,13 +152,19 @@ def install_cluster(machines):
 
 def follow_guide(machines, hosts):
     cluster = machines.cluster
-    page = "postgres" if cluster.database == "postgres" else "mysql"
-    guide = section(f"databases/{page}.md", "## Set up", "### A token")
-    if cluster.database == "mysql":
-        guide = guide.replace("[mariadb]", f'[mysql]\nprograms = "{cluster.bin}"')
-        guide = guide.replace("--database mariadb", "--database mysql")
+    guide = section(SET_UP, "## 1.", "## With MariaDB")
     on_node, on_workstation, on_host, check = blocks(guide, "sh")
     written = files(guide)
+    if cluster.database != "postgres":
+        changes = section(SET_UP, "## With MariaDB", "## A token")
+        if cluster.database == "mysql":
+            changes = changes.replace("[mariadb]", f'[mysql]\nprograms = "{cluster.bin}"')
+            changes = changes.replace("--database mariadb", "--database mysql")
+        (on_host,), (table,) = blocks(changes, "sh"), blocks(changes, "toml")
+        written |= files(changes)
+        written["cluster.toml"] += re.search(r"`(release_timeout .*?)`", changes)[1] + "\n"
+        written["orders.toml"] = written["orders.toml"].partition("[postgres]")[0] + table
+        written["orders.conf"] = written["orders.conf"].replace("postgres", "mysql")
 
     added = written.pop("cluster.toml") + 'lease = "10s"\n'  # For a busy machine.
     machines.write("cluster.toml", (cluster.dir / "cluster.toml").read_text() + added)
@@ -274,7 +281,7 @@ def test_the_guide_works_on_the_installed_cluster(cluster):
         cursor.execute("INSERT INTO shop.t VALUES (1001)")
     wait_for(lambda: standby.count() == 1)
     role = machines.run("workstation", check)
-    assert role.strip() == primary.name or f"port={primary.port}," in role
+    assert role.strip() == primary.name
 
 
 @pytest.mark.matrix

@@ -3,11 +3,9 @@
 import json
 import os
 import re
-import shlex
 import signal
 import socket
 import sqlite3
-import sys
 import time
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -48,7 +46,7 @@ urlpatterns = [path("", lambda request: HttpResponse(str(background.member.is_pr
 def cluster():
     # With this lease, only a release explains a prompt takeover.
     settings = '[[group]]\nname = "payments"\nlease = "30s"\n'
-    with coord.testing.Cluster(nodes=1, groups=[], settings=settings) as cluster:
+    with coord.testing.Cluster(nodes=1, groups=["reports"], settings=settings) as cluster:
         yield cluster
 
 
@@ -267,14 +265,6 @@ def test_celery(programs, pool):
     output = worker.terminate()
     assert len(set(re.findall(rf"{WORKING} (\d+)", output))) == 4
     assert "Traceback" not in output
-
-
-def test_the_lock_command(programs):
-    (command,) = re.findall(r"^coordctl (lock .*)", PAGE, re.M)
-    output = programs.start(
-        Path(sys.executable).with_name("coordctl"), *shlex.split(command)
-    ).finish()
-    assert "only one host runs this" in output
 
 
 def test_the_testing_helpers(programs):

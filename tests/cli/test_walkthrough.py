@@ -1,63 +1,24 @@
-"""Checks docs/development/testing.md: its tests exist, its commands parse, its walk-through is
-accurate."""
+"""Runs an operator's session on a real cluster, and compares the output with the recorded one."""
 
 import asyncio
 import json
 import os
 import re
-import shlex
 import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import click
 import pytest
 
 import coord
-from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 
-ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs/development/testing.md"
+pytestmark = pytest.mark.slow
+
+GOLDEN = Path(__file__).parent / "golden/walkthrough.txt"
 SETTINGS = '[[group]]\nname = "payments"\nlease = "4s"\n'
 TIMEOUT_S = 120
 OPERATOR = r"[\w.-]+@[\w.-]+( \([^)]*\))?"
-
-
-def feature_tables() -> str:
-    return PAGE.read_text().partition("\n## Features\n")[2]
-
-
-def features() -> list[tuple[str, str, str]]:
-    """Return (feature, usage, test ID) for every table row."""
-    rows = re.findall(r"^\| (.+?) \| (.+?) \| `(tests/.+?)` \|$", feature_tables(), re.M)
-    assert len(rows) > 40
-    return rows
-
-
-def test_every_feature_has_a_test_that_exists() -> None:
-    for feature, _, test_id in features():
-        file, _, name = test_id.partition("::")
-        assert re.search(rf"def {name}\(", (ROOT / file).read_text()), f"{feature}: no {test_id}"
-
-
-def test_every_table_line_is_parsed() -> None:
-    lines = [line for line in feature_tables().splitlines() if line.startswith("| ")]
-    headers = sum(line.startswith(("| feature", "| ---")) for line in lines)
-    assert len(lines) - headers == len(features())
-
-
-def test_every_command_parses() -> None:
-    commands = re.findall(r"`coordctl (.+?)`", feature_tables())
-    assert len(commands) > 15
-    for line in commands:
-        args, command = shlex.split(line), cli
-        while isinstance(command, click.Group):
-            command = command.commands[args.pop(0)]
-        command.make_context(line, args, resilient_parsing=False, obj=None).close()
-
-
-# ---- walk-through ----
 
 
 def normalize(text: str) -> list[str]:
@@ -92,12 +53,9 @@ async def run_commands(commands: list[str], endpoints: list[str]) -> list[str]:
     return [json.loads(line) for line in printed.splitlines()]
 
 
-@pytest.mark.slow
 async def test_walkthrough_matches_the_real_output(tmp_path: Path) -> None:
-    """To regenerate: REWRITE_GOLDEN=1 scripts/test tests/test_features.py"""
-    page = PAGE.read_text()
-    [walkthrough] = re.findall(r"^```console\n(.*?)^```", page, re.M | re.S)
-    steps = re.split(r"^\$ ", walkthrough, flags=re.M)[1:]
+    """To regenerate: REWRITE_GOLDEN=1 scripts/test tests/cli/test_walkthrough.py"""
+    steps = re.split(r"^\$ ", GOLDEN.read_text(), flags=re.M)[1:]
     async with LocalCluster(tmp_path, settings=SETTINGS) as cluster, AsyncExitStack() as cleanup:
         for number, zone in enumerate("abc", 1):
             member = coord.Member(
@@ -111,8 +69,7 @@ async def test_walkthrough_matches_the_real_output(tmp_path: Path) -> None:
     outputs = zip(commands, printed, strict=True)
     actual = [f"$ {command}\n{output.rstrip()}\n" for command, output in outputs]
     if os.environ.get("REWRITE_GOLDEN"):
-        anonymized = re.sub(OPERATOR, "admin@host", "\n".join(actual))
-        PAGE.write_text(page.replace(walkthrough, anonymized))
+        GOLDEN.write_text(re.sub(OPERATOR, "admin@host", "\n".join(actual)))
         return
     for step, output in zip(steps, actual, strict=True):
         assert normalize(output) == normalize(f"$ {step}")
