@@ -13,9 +13,9 @@ import grpc.aio
 import pytest
 import uvloop
 
-from coord import grpc_events
 from coord.client.transport.channel import open_channel
-from coord.grpc_events import prompt_events
+from coord.net import grpc_events
+from coord.net.grpc_events import prompt_events
 from tests.support.node.loops import running
 
 STREAMS = 900

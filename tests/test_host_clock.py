@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord import host_clock
-from coord.client.ownership import Ownership
+from coord.client.lease.ownership import Ownership
 from coord.errors import InvalidArgument
-from coord.host_clock import HostClock, PauseMeter, member_clock
+from coord.system import host_clock
+from coord.system.host_clock import HostClock, PauseMeter, member_clock
 from tests.support.client.trackers import primary
 from tools.polling import wait_for
 

@@ -18,7 +18,7 @@ LINES = 5000
 NODE = f"""
 import logging, os, sys
 from coord.daemon.logs import configure_logging
-from coord.logqueue import stderr
+from coord.system.logqueue import stderr
 
 configure_logging(as_json=False, level="info")
 stderr.capture()
@@ -70,7 +70,7 @@ def test_a_blocked_log_does_not_prevent_exit():
 
 FORGER = """
 import os, sys
-from coord.logqueue import stderr
+from coord.system.logqueue import stderr
 
 text = sys.stdin.read()
 stderr.write(f"start {text}")

@@ -1,9 +1,9 @@
-"""coord.overload, in a real event loop that blocking calls make late."""
+"""coord.net.overload, in a real event loop that blocking calls make late."""
 
 import asyncio
 import time
 
-from coord.overload import STREAMS_MIN, LoadMeter
+from coord.net.overload import STREAMS_MIN, LoadMeter
 from tools.polling import eventually
 
 

@@ -22,10 +22,10 @@ from coord.agent.startup import MissingFile, check_tls_files
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
-from coord.logqueue import stderr
 from coord.net.addresses import split_host_port
 from coord.system.imports import without_collection
-from coord.terminal import echo, fit, terminal_width
+from coord.system.logqueue import stderr
+from coord.system.terminal import echo, fit, terminal_width
 
 if TYPE_CHECKING:
     from coord.agent.parent_client import Activation

@@ -11,7 +11,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor import Supervisor, SupervisorHandoff
 from coord.agent.timeouts import scaled
 from coord.agent.virtual_ip.plan import AddressPlan
-from coord.client.handoff import SessionHandoff
+from coord.client.lease.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState
 
 

@@ -17,7 +17,7 @@ import logging
 
 from coord.agent.process.guardian import EXIT_REPORT_VARIABLE
 from coord.agent.witness.exit_report import send_exit_report
-from coord.logqueue import stderr
+from coord.system.logqueue import stderr
 
 if __name__ == "__main__":
     logging.basicConfig(

@@ -27,8 +27,8 @@ from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.errors import Conflict, NotFound
-from coord.host_clock import member_clock
 from coord.interfaces import MemberMs
+from coord.system.host_clock import member_clock
 
 log = logging.getLogger("coord.agent")
 

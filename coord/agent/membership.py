@@ -15,8 +15,9 @@ from coord.agent.handoff import AgentHandoff
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor import Supervisor
 from coord.agent.tasks import BackgroundTasks
-from coord.client import aio, drill, records
-from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client import aio, records
+from coord.client.lease.handoff import HandoffTracker, SessionHandoff
+from coord.client.member import drill
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.core.replication import shorten

@@ -57,8 +57,8 @@ from coord.agent.process.linux import (
 )
 from coord.agent.process.procfs import kill_tree, orphans
 from coord.agent.process.watchdog import WatchdogDevice
-from coord.logqueue import stderr
 from coord.system import steady_ns
+from coord.system.logqueue import stderr
 
 CHANNEL = "COORD_AGENT_PARENT"
 """The environment variable with the descriptor of the agent's socket to this process."""

@@ -31,9 +31,9 @@ from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
-from coord.host_clock import member_clock
-from coord.logqueue import stderr
 from coord.system import SystemRandomSource, process_start_time
+from coord.system.host_clock import member_clock
+from coord.system.logqueue import stderr
 
 if TYPE_CHECKING:
     from coord.agent.http.server import HttpServer

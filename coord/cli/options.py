@@ -24,7 +24,7 @@ from coord.cli.command_table import SECTIONS, LazyCommands
 from coord.cli.output.cells import WIDTH
 from coord.cli.output.pipes import echo_verbatim
 from coord.errors import CoordError, InvalidArgument
-from coord.terminal import fit
+from coord.system.terminal import fit
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -14,24 +14,17 @@ code. The other modules, by job:
 - The public classes: `aio` has the member, `discovery` the read-only client and `sync` the blocking
   form of both. `shared_connection` serves many members at once, and `records` has the values that
   all of them return. `environment` finds their connection's settings in the COORD_* variables.
-- More rules without I/O: `cadence` (when a heartbeat is due), `backoff` (after a failed promotion),
-  `handoff` (a session that passes to the next agent) and `ownership` (the answer for any thread).
-- Running a session: `runner` connects the rules to the nodes and to the application. `joining`
-  opens sessions, with the request in `registration`, and waits for a `predecessor` that still holds
-  the id. `connection` says why there is no session, `releases` gives slots back, `slots` notices
-  those that the group lacks, and `work` is `run_while_primary`. `blocked_loop` renews the lease
-  while the event loop cannot.
-- On the member's host: `witness` registers the process with the agent, and `drill` crashes or
-  freezes it on request.
-- The packages: `transport` reaches the nodes, `callbacks` runs the application's code, `failsafe`
-  keeps a primary while no node answers, and `runtime` deals with event loops, threads and forks.
+  `witness` registers the process with the agent on its host.
+- The packages: `member` runs a session, `lease` times and protects its renewals, `transport`
+  reaches the nodes, `callbacks` runs the application's code, `failsafe` keeps a primary while no
+  node answers, and `runtime` deals with event loops, threads and forks.
 
 A service that writes to external storage should also check terms there: see `coord.fencing`.
 """
 
 import os
 
-from coord.submodules import import_on_use
+from coord.system.imports import import_on_use
 
 # gRPC's fork handlers crash most forked children once channels are open (measured: 6 of 8). A
 # member's child does not need its parent's channels and is never primary. gRPC reads this variable

@@ -13,27 +13,27 @@ from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
-from coord.client.joining import closed_error
+from coord.client.member.joining import closed_error
+from coord.client.member.registration import Registration
+from coord.client.member.runner import SessionRunner
+from coord.client.member.slots import SlotCheck, check_slot_number
+from coord.client.member.withdrawal import Withdrawal
+from coord.client.member.work import Work, WorkRunner
 from coord.client.records import HEALTH, ConnectionStatus, Grant, Health, Primary
-from coord.client.registration import Registration
-from coord.client.runner import SessionRunner
 from coord.client.runtime import fork
 from coord.client.runtime.loop_binding import LoopBinding
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
-from coord.client.slots import SlotCheck, check_slot_number
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory
-from coord.client.withdrawal import Withdrawal
 from coord.client.witness import VARIABLE, register, register_child
-from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.ids import SessionId
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
-from coord.host_clock import MemberClock, member_clock
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
+from coord.system.host_clock import MemberClock, member_clock
 from coord.wire.api import opening_from_proto
 from coord.wire.diagnostics import bounded
 from coord.wire.replication import encode_replication

@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
+from coord.client.member.slots import check_slot_number
 from coord.client.records import (
     Change,
     MemberStatus,
@@ -22,7 +23,6 @@ from coord.client.records import (
 )
 from coord.client.runtime import fork
 from coord.client.runtime.loop_binding import LoopBinding, in_one_loop
-from coord.client.slots import check_slot_number
 from coord.client.transport.channel import OPTIONS, Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool

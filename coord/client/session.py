@@ -36,7 +36,6 @@ from heapq import heappop, heappush
 from math import inf
 from typing import TypeAlias
 
-from coord.client.cadence import heartbeat_wait_ms, overload_wait_ms
 from coord.client.failsafe.tracker import (
     FailsafeAction,
     FailsafeListener,
@@ -45,7 +44,8 @@ from coord.client.failsafe.tracker import (
     LeaseFacts,
     Peer,
 )
-from coord.client.pace import Pace
+from coord.client.lease.cadence import heartbeat_wait_ms, overload_wait_ms
+from coord.client.lease.pace import Pace
 from coord.client.transport.hedging import Lease
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms

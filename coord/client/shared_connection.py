@@ -24,9 +24,9 @@ from coord.client.transport.hedging import Unanswered
 from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
-from coord.host_clock import member_clock
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
+from coord.system.host_clock import member_clock
 
 UNSENT_MAX: Final = 20_000
 """Maximum queued messages per stream. All members may join, or release many slots, at once."""

@@ -16,7 +16,7 @@ import struct
 from typing import Any
 
 from coord.errors import CoordError, Unavailable, error_from_name
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 from coord.system.process import ProcessStat, process_start_time, process_stat
 
 __all__ = ["ask"]

@@ -26,7 +26,7 @@ from coord.config.schema import (
     config_digest,
 )
 from coord.config.timing import TimingReport, analyze_timing, check
-from coord.submodules import import_on_use
+from coord.system.imports import import_on_use
 
 import_on_use(globals(), "certs")
 add_aliases(globals())

@@ -8,6 +8,6 @@ whole cluster on one machine. `stopped_node` and `restore_target` read and write
 for `coordctl backup`.
 """
 
-from coord.submodules import import_on_use
+from coord.system.imports import import_on_use
 
 import_on_use(globals(), "local")

@@ -32,10 +32,10 @@ from coord.daemon.logs import configure_logging
 from coord.daemon.service_status import report_status
 from coord.daemon.stopping import StopDeadline, reserve_signals
 from coord.errors import ConfigError, CoordError
-from coord.logqueue import stderr
 from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
 from coord.system.fatal_errors import exit_on_fatal_errors
+from coord.system.logqueue import stderr
 
 log = logging.getLogger("coord.daemon")
 

@@ -18,7 +18,7 @@ build on `terms`.
 
 from typing import TYPE_CHECKING
 
-from coord.submodules import import_on_use
+from coord.system.imports import import_on_use
 
 if TYPE_CHECKING:
     from coord.fencing import files as files

@@ -1,1 +1,5 @@
-"""Network addresses: `addresses` parses and classifies them, and `sockets` listens on them."""
+"""What nodes and clients share to use the network.
+
+`addresses` parses and classifies addresses, and `sockets` listens on them. `grpc_events` and
+`overload` are for an event loop that has many streams.
+"""

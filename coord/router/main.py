@@ -14,10 +14,10 @@ from typing import Final
 
 from coord.client.transport.directory import NodeDirectory
 from coord.errors import CoordError
-from coord.logqueue import stderr
 from coord.router.launch import Launch
 from coord.router.nodes import Nodes
 from coord.router.run import Reloads, run_router
+from coord.system.logqueue import stderr
 
 log = logging.getLogger("coord.router")
 

@@ -13,9 +13,9 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.schema import Config
-from coord.grpc_events import stop_server
 from coord.interfaces import Clock, RandomSource
 from coord.limits.descriptors import API_MAX
+from coord.net.grpc_events import stop_server
 from coord.node.interface import Coordinator
 from coord.server.admin.backup import Backups
 from coord.server.admin.configuration import ConfigurationHandlers

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from coord.agent.supervisor import RESTART_DELAY_MAX_MS
-from coord.client.joining import RESUME_TIMEOUT_MS
+from coord.client.member.joining import RESUME_TIMEOUT_MS
 from coord.core.drain_times import DRAIN_TIMEOUT_MS
 from coord.core.ids import SlotIndex
 from coord.core.planning.ranking import Report

@@ -3,40 +3,47 @@
 Only this package reads clocks or system randomness. Code that takes them as arguments can therefore
 also run in the simulator.
 
-The agent's parent and guardians import this package without site-packages, so it uses only the
-standard library. They must also stay small, so `fatal_errors`, which needs asyncio, is not imported
-here.
+The agent's parent and guardians run without site-packages, so all modules but `terminal` use only
+the standard library. Those processes must stay small, and `coordctl` must start quickly, so each
+module is imported only on use.
 """
 
-from coord.system.clock import (
-    SystemClock,
-    device_clock_ns,
-    monotonic_s,
-    process_cpu_s,
-    sleep,
-    steady_ns,
-    thread_cpu_s,
-)
-from coord.system.disk import LOCK, SystemDisk
-from coord.system.process import process_start_time, resident_bytes, trim_memory
-from coord.system.randomness import SystemRandomSource
-from coord.system.service_manager import ServiceManager
-from coord.system.threads import start_thread_pool
+from typing import TYPE_CHECKING
 
-__all__ = [
-    "LOCK",
-    "ServiceManager",
-    "SystemClock",
-    "SystemDisk",
-    "SystemRandomSource",
-    "device_clock_ns",
-    "monotonic_s",
-    "process_cpu_s",
-    "process_start_time",
-    "resident_bytes",
-    "sleep",
-    "start_thread_pool",
-    "steady_ns",
-    "thread_cpu_s",
-    "trim_memory",
-]
+from coord.system.imports import import_on_use
+
+if TYPE_CHECKING:
+    from coord.system.clock import SystemClock as SystemClock
+    from coord.system.clock import device_clock_ns as device_clock_ns
+    from coord.system.clock import monotonic_s as monotonic_s
+    from coord.system.clock import process_cpu_s as process_cpu_s
+    from coord.system.clock import sleep as sleep
+    from coord.system.clock import steady_ns as steady_ns
+    from coord.system.clock import thread_cpu_s as thread_cpu_s
+    from coord.system.disk import LOCK as LOCK
+    from coord.system.disk import SystemDisk as SystemDisk
+    from coord.system.process import process_start_time as process_start_time
+    from coord.system.process import resident_bytes as resident_bytes
+    from coord.system.process import trim_memory as trim_memory
+    from coord.system.randomness import SystemRandomSource as SystemRandomSource
+    from coord.system.service_manager import ServiceManager as ServiceManager
+    from coord.system.threads import start_thread_pool as start_thread_pool
+
+import_on_use(
+    globals(),
+    SystemClock="clock",
+    device_clock_ns="clock",
+    monotonic_s="clock",
+    process_cpu_s="clock",
+    sleep="clock",
+    steady_ns="clock",
+    thread_cpu_s="clock",
+    LOCK="disk",
+    SystemDisk="disk",
+    process_start_time="process",
+    resident_bytes="process",
+    trim_memory="process",
+    SystemRandomSource="randomness",
+    ServiceManager="service_manager",
+    start_thread_pool="threads",
+)

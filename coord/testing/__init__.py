@@ -17,8 +17,9 @@ Only the fixture needs pytest. conftest.py may also import this package: the wor
 PYTEST_DONT_REWRITE, here in its docstring, keeps pytest from warning about that.
 """
 
-from importlib import import_module
 from typing import TYPE_CHECKING
+
+from coord.system.imports import import_on_use
 
 if TYPE_CHECKING:
     from coord.testing.cluster import Cluster
@@ -28,17 +29,5 @@ __all__ = ["Cluster", "Member", "SyncMember"]
 
 pytest_plugins = ["coord.testing.fixtures"]
 
-_DEFINED_IN = {"Cluster": "cluster", "Member": "members", "SyncMember": "members"}
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # Type checkers would accept every name.
-
-    def __getattr__(name: str) -> object:
-        """Imports on first use, so that loading the pytest plugin does not load gRPC."""
-        if name in _DEFINED_IN:
-            return getattr(import_module(f"{__name__}.{_DEFINED_IN[name]}"), name)
-        raise AttributeError(f"module '{__name__}' has no attribute '{name}'")
+# Loading the pytest plugin must not load gRPC.
+import_on_use(globals(), Cluster="cluster", Member="members", SyncMember="members")

@@ -7,11 +7,11 @@ from contextlib import suppress
 
 from coord.client import aio
 from coord.client.callbacks.spawned import Spawned
-from coord.client.joining import closed_error
+from coord.client.member.joining import closed_error
+from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
-from coord.client.runner import SessionRunner
 from coord.errors import InvalidArgument
-from coord.logqueue import sdk_queue
+from coord.system.logqueue import sdk_queue
 from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
 
 TIMEOUT_S = 15.0

@@ -36,11 +36,11 @@ from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.state import Cause, Group, State, Transition
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
-from coord.logqueue import stderr
 from coord.node.client_certificates import client_certificates
 from coord.node.cluster_clock import clock_offset_ms
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
+from coord.system.logqueue import stderr
 from coord.web.build_queue import BuildQueue
 from coord.web.json_api import Call
 from coord.wire.conditions import Condition, can_take_over

@@ -13,9 +13,9 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2
-from coord.client.runner import SessionRunner
+from coord.client.member.runner import SessionRunner
 from coord.daemon.local import spawn
-from coord.host_clock import MemberClock
+from coord.system.host_clock import MemberClock
 from tests.support.agent.group import SHORT, WRITER
 from tests.support.cluster.failsafe import admin
 from tools.polling import eventually
@@ -128,7 +128,7 @@ async def test_a_host_clock_that_keeps_failing_is_reported_until_it_works_again(
 @pytest.mark.parametrize("kind", ["work", "lock"])
 async def test_a_pause_into_the_stop_margin_leads_to_a_renewal(agent_group, monkeypatch, kind):
     clock = MemberClock("off", None)
-    monkeypatch.setattr("coord.host_clock._member_clock", lambda _: clock)
+    monkeypatch.setattr("coord.system.host_clock._member_clock", lambda _: clock)
     runners, create = [], SessionRunner.__init__
     monkeypatch.setattr(
         SessionRunner,

@@ -27,7 +27,7 @@ from coord.cli.output.render import records
 from coord.cli.output.terminal_table import render_table
 from coord.daemon.main import main as coordd
 from coord.errors import Conflict
-from coord.terminal import fit
+from coord.system.terminal import fit
 
 COORDCTL = [sys.executable, "-c", "from coord.cli.main import main; main()"]
 POD = "payments-gateway-production-7d9f8b6c5d-x2k4p"

@@ -135,7 +135,7 @@ class SlowCluster(FakeCluster):
 
 @pytest.mark.slow
 async def test_the_open_timeout_doubles_for_slow_nodes(monkeypatch) -> None:
-    monkeypatch.setattr("coord.client.joining.OPEN_TIMEOUT_MS", 100)
+    monkeypatch.setattr("coord.client.member.joining.OPEN_TIMEOUT_MS", 100)
     async with SlowCluster() as cluster, Recorder().member(cluster):
         assert 2 < cluster.count("open") < 6
 

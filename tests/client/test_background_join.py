@@ -9,7 +9,7 @@ import pytest
 import coord
 import coord.sync
 import coord.testing
-from coord.client import connection, joining
+from coord.client.member import connection, joining
 from coord.client.records import HEALTH, ConnectionStatus
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster

@@ -1,5 +1,5 @@
 from coord.api.v1 import member_pb2
-from coord.client.backoff import FIRST_MS, PromotionBackoff
+from coord.client.member.backoff import FIRST_MS, PromotionBackoff
 
 
 def test_stepping_down_from_one_of_several_slots_waits_but_stays_healthy():

@@ -7,7 +7,7 @@ import pytest
 
 import coord
 from coord.daemon.local import LocalCluster
-from coord.logqueue import sdk_queue
+from coord.system.logqueue import sdk_queue
 
 pytestmark = pytest.mark.slow
 

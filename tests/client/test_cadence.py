@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client.cadence import heartbeat_wait_ms
+from coord.client.lease.cadence import heartbeat_wait_ms
 from coord.client.session import LeaseTracker, SendHeartbeat
 
 

@@ -20,7 +20,7 @@ class UnusualError(BaseException):
 
 @pytest.fixture(autouse=True)
 def short_backoff(monkeypatch):
-    monkeypatch.setattr("coord.client.backoff.FIRST_MS", 50)
+    monkeypatch.setattr("coord.client.member.backoff.FIRST_MS", 50)
 
 
 def member_of(cluster, name="a", **options):

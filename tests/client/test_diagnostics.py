@@ -4,7 +4,7 @@ import pytest
 
 from coord.api.v1.member_pb2 import Ack, Beat
 from coord.api.v1.types_pb2 import Diagnostics, ResponseHeader
-from coord.client.diagnostics import DiagnosticsSender
+from coord.client.member.diagnostics import DiagnosticsSender
 
 
 class Member:

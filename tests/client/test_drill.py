@@ -1,4 +1,4 @@
-"""coord.client.drill: a drill really crashes or freezes the process."""
+"""coord.client.member.drill: a drill really crashes or freezes the process."""
 
 import signal
 import subprocess
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.slow
 
 PERFORM = """
 import time
-from coord.client.drill import perform
+from coord.client.member.drill import perform
 before = time.monotonic()
 perform({kind!r}, 300, "drill-1")
 print(time.monotonic() - before)

@@ -15,7 +15,7 @@ from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.client.failsafe.addresses import AddressChoice, Addresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.runner import FailsafeRunner
-from coord.client.registration import Registration
+from coord.client.member.registration import Registration
 from coord.client.session import LeaseTracker
 from coord.client.transport.stream import StreamFactory
 from coord.errors import InvalidArgument

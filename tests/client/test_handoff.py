@@ -1,8 +1,8 @@
-"""coord.client.handoff: a process continues another's session without extending its lease."""
+"""coord.client.lease.handoff: a process continues another's session without extending its lease."""
 
 import json
 
-from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client.lease.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import Demote, LeaseTracker, Promote, SendHeartbeat, SendReleased
 from tests.support.client.trackers import S1, only, open_session, sequence
 

@@ -10,7 +10,7 @@ import pytest
 
 import coord
 import coord.testing
-from coord.client import hangs
+from coord.client.member import hangs
 from coord.errors import InvalidArgument
 from tools.polling import eventually, wait_for
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 import coord
-from coord.client.releases import RELEASE_BATCH_MS, RELEASED_MAX
+from coord.client.member.releases import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.client.trackers import S1, only, standby

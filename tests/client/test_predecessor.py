@@ -1,6 +1,6 @@
-"""coord.client.predecessor: telling a dead holder of a member id from a live one."""
+"""coord.client.member.predecessor: telling a dead holder of a member id from a live one."""
 
-from coord.client.predecessor import Observation, Predecessor
+from coord.client.member.predecessor import Observation, Predecessor
 from coord.errors import AlreadyExists
 
 REFUSAL = AlreadyExists("member 'a' is live elsewhere", lease_ms=6000)

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.client.blocked_loop import _LoopWatch
 from coord.client.callbacks import exiting, processes
+from coord.client.lease.blocked_loop import _LoopWatch
 from coord.client.runtime.lateness import LatenessMeter
 from coord.client.session import Demote
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
@@ -57,7 +57,7 @@ def test_only_work_that_still_has_time_is_renewed():
 
 
 async def test_a_late_loop_whose_members_run_is_not_blocked(monkeypatch):
-    monkeypatch.setattr("coord.client.blocked_loop.watchdog", Mock())
+    monkeypatch.setattr("coord.client.lease.blocked_loop.watchdog", Mock())
     clock, keeper = SharedClock(), Mock()
     meter = LatenessMeter(clock)
     watch = _LoopWatch(meter)

@@ -81,7 +81,7 @@ async def test_a_blocking_on_promote_delays_serving(threaded_cluster):
 
 
 async def test_an_on_promote_that_does_the_work_itself_comes_to_serve(monkeypatch):
-    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    monkeypatch.setattr("coord.client.member.serving.PRESUMED_MS", 10)
     async with (
         quiet_cluster() as cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints, on_promote=forever),
@@ -91,7 +91,7 @@ async def test_an_on_promote_that_does_the_work_itself_comes_to_serve(monkeypatc
 
 
 async def test_an_on_promote_that_the_work_waits_for_is_never_presumed_to_serve(monkeypatch):
-    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    monkeypatch.setattr("coord.client.member.serving.PRESUMED_MS", 10)
     async with FakeCluster(slots=0) as cluster:
         member = coord.Member("payments", "a", endpoints=cluster.endpoints, on_promote=forever)
         async with member:

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.client.ownership import Ownership
+from coord.client.lease.ownership import Ownership
 from tests.support.client.trackers import primary
 
 

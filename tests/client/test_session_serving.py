@@ -1,6 +1,6 @@
 """When the lease tracker reports a term as taken, and how it gives back grants that it refuses."""
 
-from coord.client.handoff import HandoffTracker
+from coord.client.lease.handoff import HandoffTracker
 from coord.client.session import (
     URGENT_MS,
     Demote,

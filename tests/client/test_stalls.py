@@ -5,11 +5,11 @@ import logging
 import pytest
 
 from coord.api.v1 import member_pb2
-from coord.client import stalls
+from coord.client.lease import stalls
+from coord.client.lease.stalls import DEGRADED_MS, WARN_EVERY_MS, StallMonitor
 from coord.client.records import HEALTH
 from coord.client.runtime import lateness
 from coord.client.runtime.timers import lateness_meter
-from coord.client.stalls import DEGRADED_MS, WARN_EVERY_MS, StallMonitor
 from tests.support.client.trackers import primary
 from tests.support.clocks import SharedClock
 

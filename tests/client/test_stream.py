@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord import overload
 from coord.api.v1 import member_pb2
 from coord.client.transport import hedged_streams, path_search
 from coord.client.transport.endpoints import PREFERRED_RETRY_MS, Endpoints
@@ -17,6 +16,7 @@ from coord.client.transport.hedging import (
     Lease,
     Unanswered,
 )
+from coord.net import overload
 from tests.support.randomness import FixedRandom
 
 Response = member_pb2.SessionResponse

@@ -16,7 +16,7 @@ import pytest
 
 import coord.testing
 from coord.client.callbacks.spawned import warn_once
-from coord.logqueue import sdk_queue
+from coord.system.logqueue import sdk_queue
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:to stop the work")

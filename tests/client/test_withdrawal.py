@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from coord.api.v1 import member_pb2
+from coord.client.member.withdrawal import Withdrawal
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.session import LeaseTracker
-from coord.client.withdrawal import Withdrawal
 from coord.errors import InvalidArgument, Unavailable
 from tools.polling import eventually
 
@@ -29,7 +29,7 @@ SESSIONS = member_pb2.WithdrawResponse(drained=True, close_sessions=True)
     ],
 )
 async def test_the_wait_ends(answer, lease_ms, end_ms, warning, monkeypatch, caplog):
-    monkeypatch.setattr("coord.client.withdrawal.REPEAT_MS", 1)
+    monkeypatch.setattr("coord.client.member.withdrawal.REPEAT_MS", 1)
     now_ms, stopping = 0, []
 
     async def call(endpoint, stub, method, request, timeout_s):

@@ -90,7 +90,7 @@ async def test_work_that_swallows_a_cancellation_is_cancelled_again_when_the_lea
 
 
 async def test_work_that_raises_steps_down_and_work_that_returns_keeps_the_slot(monkeypatch):
-    monkeypatch.setattr("coord.client.backoff.FIRST_MS", 50)
+    monkeypatch.setattr("coord.client.member.backoff.FIRST_MS", 50)
     terms = []
 
     async def work(grant):

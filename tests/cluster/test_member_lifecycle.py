@@ -12,7 +12,7 @@ import pytest_asyncio
 
 import coord
 from coord.api.v1 import member_pb2
-from coord.client.slots import SlotCount
+from coord.client.member.slots import SlotCount
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import AlreadyExists, InvalidArgument, NotFound
 from tools.polling import eventually

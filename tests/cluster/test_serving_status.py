@@ -127,7 +127,7 @@ async def test_a_drill_fails_if_the_successor_does_not_serve(tmp_path):
 
 
 async def test_with_serve_timeout_a_hung_on_promote_loses_the_slot(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    monkeypatch.setattr("coord.client.member.serving.PRESUMED_MS", 10)
     settings = '[[group]]\nname = "g"\nlease = "30s"\nserve_timeout = "1s"\n'
     async with (
         LocalCluster(tmp_path, nodes=1, settings=settings) as cluster,
@@ -142,7 +142,7 @@ async def test_with_serve_timeout_a_hung_on_promote_loses_the_slot(tmp_path, mon
 
 
 async def test_a_group_is_not_ok_while_its_primary_is_only_presumed_to_serve(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.client.serving.PRESUMED_MS", 10)
+    monkeypatch.setattr("coord.client.member.serving.PRESUMED_MS", 10)
     ready, gate = asyncio.Event(), asyncio.Event()
     ready.set()
     async with (

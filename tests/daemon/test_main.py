@@ -38,7 +38,7 @@ def fail_once_leading(record):
     return True
 
 if refuse == "later":
-    from coord.logqueue import stderr
+    from coord.system.logqueue import stderr
     stderr.addFilter(fail_once_leading)
 else:
     setattr(threading, start, fail_to_start)

@@ -9,8 +9,8 @@ SOURCES = (
     "coord/core/failsafe.py",
     "coord/core/planning/planner.py",
     "coord/client/session.py",
-    "coord/client/ownership.py",
-    "coord/client/handoff.py",
+    "coord/client/lease/ownership.py",
+    "coord/client/lease/handoff.py",
     "coord/client/failsafe/tracker.py",
     # State machine
     "coord/core/fsm",

@@ -18,8 +18,8 @@ from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
-from coord.host_clock import member_clock
 from coord.router.settings import RouterSettings
+from coord.system.host_clock import member_clock
 
 if TYPE_CHECKING:
     from coord.client.transport.channel import Tls
@@ -58,7 +58,7 @@ class AgentConfig:
     watchdog: WatchdogMode
     watchdog_device: str
     host_clock: str
-    """See `coord.host_clock.member_clock`."""
+    """See `coord.system.host_clock.member_clock`."""
     warnings: tuple[str, ...]
 
 

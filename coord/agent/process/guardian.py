@@ -74,9 +74,9 @@ from coord.agent.process.linux import (
     signal_group,
 )
 from coord.core.pauses import HostOffset
-from coord.host_clock import read_host_clock
-from coord.logqueue import Output, stderr, stdout
 from coord.system import steady_ns
+from coord.system.host_clock import read_host_clock
+from coord.system.logqueue import Output, stderr, stdout
 
 LINE_MAX = 1 << 20
 NOT_RUN = 127

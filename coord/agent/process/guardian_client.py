@@ -20,10 +20,10 @@ from coord.agent.process.exit_status import GUARDIAN_KILLED, ExitStatus
 from coord.agent.process.procfs import kill_tree
 from coord.client.runtime.timers import DeadlineTimer
 from coord.core.pauses import HostOffset
-from coord.host_clock import PauseMeter, read_host_clock
 from coord.interfaces import Clock, MemberMs
 from coord.system import steady_ns
 from coord.system.fatal_errors import mark_essential
+from coord.system.host_clock import PauseMeter, read_host_clock
 
 log = logging.getLogger("coord.agent")
 

@@ -7,7 +7,7 @@ import socket
 from contextlib import suppress
 
 from coord.agent.process.procfs import children_file
-from coord.logqueue import stderr
+from coord.system.logqueue import stderr
 
 PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36
 PACKET_MAX = 1 << 17

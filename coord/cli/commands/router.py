@@ -14,7 +14,6 @@ from coord.cli.options import CliSettings, Command, parse_timeout
 from coord.cli.rpc.endpoints import resolve_credentials, resolve_endpoints
 from coord.client.transport.directory import NodeDirectory
 from coord.core.ids import NAME
-from coord.logqueue import stderr
 from coord.router.settings import (
     HOLD_TIMEOUT_MAX_MS,
     HOLD_TIMEOUT_MS,
@@ -27,6 +26,7 @@ from coord.router.settings import (
     default_id,
     parse_listen_address,
 )
+from coord.system.logqueue import stderr
 
 
 def parse_name(text: str) -> str:

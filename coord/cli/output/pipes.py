@@ -13,7 +13,7 @@ from typing import Any, TextIO
 
 import click
 
-from coord.terminal import fit, terminal_width
+from coord.system.terminal import fit, terminal_width
 
 
 class _Terminal(io.TextIOWrapper):

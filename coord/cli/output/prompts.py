@@ -5,7 +5,7 @@ import sys
 import click
 
 from coord.cli.output.errors import FAILED
-from coord.terminal import fit, terminal_width
+from coord.system.terminal import fit, terminal_width
 
 
 def confirm_or_exit(question: str) -> None:

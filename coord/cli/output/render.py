@@ -17,7 +17,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from coord.cli.output.cells import DETAIL_INDENT, GAP, WIDTH
 from coord.cli.output.cells import Cell as Cell
 from coord.cli.output.cells import colorize as colorize
-from coord.terminal import fit, terminal_width
+from coord.system.terminal import fit, terminal_width
 from coord.wire.fields import is_repeated
 
 MIN_LAST_COLUMN = 24

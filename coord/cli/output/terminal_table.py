@@ -10,7 +10,7 @@ from itertools import zip_longest
 import click
 
 from coord.cli.output.cells import DETAIL_INDENT, GAP, Cell, colorize
-from coord.terminal import display_width, fit, narrowest_width
+from coord.system.terminal import display_width, fit, narrowest_width
 
 MIN_TEXT_WIDTH = 16
 """Cells up to this width do not wrap, and longer text gets at least this width."""

@@ -32,7 +32,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
-from coord.terminal import terminal_width
+from coord.system.terminal import terminal_width
 from coord.wire.conditions import staleness_of
 
 Response = TypeVar("Response", bound=Message)

@@ -20,7 +20,7 @@ from weakref import WeakSet
 from coord.client.callbacks.calls import check_callback, current_call, running_for
 from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
-from coord.logqueue import sdk_logger, sdk_queue
+from coord.system.logqueue import sdk_logger, sdk_queue
 
 log = sdk_logger("coord.client.callbacks")
 

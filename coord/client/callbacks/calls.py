@@ -9,7 +9,7 @@ from contextvars import ContextVar
 
 from coord.client.callbacks.spawned import Spawned
 from coord.errors import InvalidArgument
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
 

@@ -24,10 +24,10 @@ from coord.client.callbacks.loop_probe import LoopProbe
 from coord.client.callbacks.processes import Process
 from coord.client.callbacks.stacks import thread_stack
 from coord.client.callbacks.watchdog import CHECK_MS, EXIT_STATUS, end_process, hurry, watchdog
-from coord.client.ownership import Ownership
+from coord.client.lease.ownership import Ownership
 from coord.client.records import Grant
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
 

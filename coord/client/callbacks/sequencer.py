@@ -11,7 +11,7 @@ from coord.client.callbacks.calls import Call, current_call
 from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.spawned import POLL_MS, Spawned
 from coord.client.records import Grant
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
 

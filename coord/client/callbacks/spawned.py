@@ -9,7 +9,7 @@ from typing import Any
 
 from coord.client.callbacks import origins
 from coord.client.callbacks.processes import Process, descendants
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
 warn_once = lru_cache(1024)(log.warning)

@@ -15,8 +15,8 @@ from typing import NoReturn, Protocol
 
 from coord.client.callbacks.exiting import replace_process
 from coord.client.callbacks.processes import Process, descendants, kill_trees
-from coord.logqueue import sdk_logger, sdk_queue, stderr
 from coord.system import monotonic_s, sleep
+from coord.system.logqueue import sdk_logger, sdk_queue, stderr
 
 log = sdk_logger("coord.client.callbacks")
 

@@ -18,9 +18,9 @@ from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.transport.channel import OPTIONS, open_channel, with_longer_timeouts
 from coord.errors import Unavailable
-from coord.grpc_events import stop_server
 from coord.interfaces import RandomSource
 from coord.net.addresses import join_address
+from coord.net.grpc_events import stop_server
 from coord.net.sockets import NOT_LOCAL, bind
 
 AnswerPromise: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]

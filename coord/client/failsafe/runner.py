@@ -12,14 +12,14 @@ from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.links import FailsafeLinks
 from coord.client.failsafe.messages import request_to_proto
 from coord.client.failsafe.tracker import AskPromise, FailsafeListener, Peer
-from coord.client.handoff import HandoffTracker
-from coord.client.registration import Registration
+from coord.client.lease.handoff import HandoffTracker
+from coord.client.member.registration import Registration
 from coord.client.session import Action, LeaseTracker
 from coord.client.transport.stream import StreamFactory
 from coord.core.failsafe import NAME_SEPARATOR, STOPPED_KEPT
 from coord.errors import Unavailable
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

@@ -22,7 +22,7 @@ from coord.client.transport.binding import CLUSTER_VARIABLE
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.errors import InvalidArgument, LockLost
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

@@ -25,13 +25,13 @@ from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
 from coord.client.locks.scope import Scope, current_scopes
+from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
-from coord.client.runner import SessionRunner
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.errors import Conflict, CoordError, LockTimeout, NotFound, Unavailable
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

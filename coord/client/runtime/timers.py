@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from coord.client.runtime.lateness import LatenessMeter
 from coord.core.pauses import Interruption
 from coord.interfaces import Clock, MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

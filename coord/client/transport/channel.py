@@ -26,8 +26,8 @@ from coord.errors import (
     Unavailable,
     correct_legacy_error,
 )
-from coord.grpc_events import prompt_events
 from coord.net.addresses import split_host_port
+from coord.net.grpc_events import prompt_events
 
 __all__ = ["endpoints_or_default"]
 

@@ -17,8 +17,8 @@ import grpc
 from coord.client.transport.channel import Tls, Token, metadata_for, read_token
 from coord.client.transport.tls_files import TlsFiles
 from coord.errors import InvalidArgument
-from coord.logqueue import sdk_logger
 from coord.system import SystemClock, monotonic_s
+from coord.system.logqueue import sdk_logger
 from coord.tls.expiry import file_warnings
 
 log = sdk_logger("coord.client")

@@ -15,7 +15,7 @@ from coord.client.transport.send_queue import LEASE_MIN_MS
 from coord.client.transport.stream import GrpcStream, SessionStream, StreamFactory
 from coord.errors import CoordError
 from coord.interfaces import MemberMs
-from coord.overload import LoadMeter
+from coord.net.overload import LoadMeter
 
 SURVEY_POLL_MS = 200
 SLOW_LEASES = 2

@@ -9,7 +9,7 @@ from coord.client.transport import hedging
 from coord.client.transport.send_queue import Sender, SendQueue
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.interfaces import MemberMs
-from coord.overload import LoadMeter
+from coord.net.overload import LoadMeter
 
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""

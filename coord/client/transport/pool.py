@@ -33,8 +33,8 @@ from coord.client.transport.endpoints import Endpoints
 from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
 from coord.errors import Conflict, CoordError, OutcomeUnknown, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
-from coord.logqueue import sdk_logger
-from coord.overload import LoadMeter
+from coord.net.overload import LoadMeter
+from coord.system.logqueue import sdk_logger
 from coord.wire.identity import is_foreign_error
 
 log = sdk_logger("coord.client")

@@ -25,8 +25,8 @@ from math import ceil, inf
 from typing import Final
 from weakref import WeakValueDictionary
 
-from coord.client.cadence import OVERLOAD_STEPS
-from coord.overload import LATE_S, STREAMS_MIN, LoadMeter
+from coord.client.lease.cadence import OVERLOAD_STEPS
+from coord.net.overload import LATE_S, STREAMS_MIN, LoadMeter
 
 UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""

@@ -15,8 +15,8 @@ from coord.client.transport import hedging
 from coord.client.transport.channel import CONNECT_TIMEOUT_S
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
-from coord.logqueue import sdk_logger
-from coord.overload import LoadMeter
+from coord.net.overload import LoadMeter
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.stream")
 

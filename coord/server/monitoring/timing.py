@@ -68,7 +68,7 @@ class Measurements:
     """The name of that node."""
     late: Sequence[LatePrimary] = ()
     busy: bool = False
-    """Most nodes can hardly keep up with their members (`coord.overload`)."""
+    """Most nodes can hardly keep up with their members (`coord.net.overload`)."""
 
 
 class SampleWindow:

@@ -9,8 +9,8 @@ import grpc.aio
 
 from coord.config.tls import TlsIdentity
 from coord.errors import ConfigError
-from coord.grpc_events import prompt_events
 from coord.net.addresses import join_address, split_address
+from coord.net.grpc_events import prompt_events
 from coord.net.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 

@@ -13,16 +13,17 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from coord import host_clock
 from coord.agent import handoff, membership, polling, program, tasks
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, jobs, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, joining, releases, runner, stalls
-from coord.client import pauses as client_pauses
+from coord.client import aio
 from coord.client.callbacks import calls, sequencer
 from coord.client.failsafe import runner as failsafe_runner
-from coord.client.registration import Registration
+from coord.client.lease import pauses as client_pauses
+from coord.client.lease import stalls
+from coord.client.member import joining, releases, runner
+from coord.client.member.registration import Registration
 from coord.client.runtime import timers
 from coord.client.transport import endpoints, hedging, pool, survey
 from coord.core import pauses
@@ -31,6 +32,7 @@ from coord.errors import CoordError
 from coord.node import leader
 from coord.sim.env.kernel import START_TIME, TOKEN, current
 from coord.sim.patches import Patches
+from coord.system import host_clock
 
 INTERVALS = (
     (joining, "OPEN_TIMEOUT_MS"),

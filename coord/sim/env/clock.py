@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager, nullcontext
 
 from coord.core import pauses
 from coord.core.pauses import HostOffset
-from coord.host_clock import HostClock, PauseMeter
 from coord.interfaces import MemberMs, NodeMs
+from coord.system.host_clock import HostClock, PauseMeter
 
 Call = Callable[[], object]
 

@@ -5,12 +5,12 @@ from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
 from coord.client.failsafe.runner import FailsafeRunner
-from coord.client.pauses import PauseMonitor
+from coord.client.lease.pauses import PauseMonitor
 from coord.client.runtime import timers
 from coord.core.pauses import HostOffset, Interruption
-from coord.host_clock import PauseMeter
 from coord.sim.mutants.base import Mutant
 from coord.sim.patches import Patches
+from coord.system.host_clock import PauseMeter
 
 
 def promise_on_member_clock(patches: Patches) -> None:

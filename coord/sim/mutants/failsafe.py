@@ -9,12 +9,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from coord.client import registration
 from coord.client.failsafe import tracker
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
-from coord.client.handoff import HandoffTracker
-from coord.client.registration import Registration
+from coord.client.lease.handoff import HandoffTracker
+from coord.client.member import registration
+from coord.client.member.registration import Registration
 from coord.client.session import Authority, LeaseTracker
 from coord.core import failsafe
 from coord.core.fsm import failsafe as handlers

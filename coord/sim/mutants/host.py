@@ -13,8 +13,8 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
 from coord.agent.witness import registry
-from coord.client import joining, runner
-from coord.client.runner import SessionRunner
+from coord.client.member import joining, runner
+from coord.client.member.runner import SessionRunner
 from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.env.kernel import current

@@ -8,7 +8,7 @@ import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
 from coord.client.aio import Member
-from coord.client.handoff import HandoffTracker
+from coord.client.lease.handoff import HandoffTracker
 from coord.core.commands import Renew
 from coord.errors import AlreadyExists
 from coord.server.admin.switchover import run_switchover

@@ -11,7 +11,7 @@ from coord.core.state import FAILSAFE_LEVEL
 from coord.errors import InvalidArgument, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
-from coord.overload import LoadMeter
+from coord.net.overload import LoadMeter
 from coord.server.member import service as module
 from coord.server.member.service import COMMAND_BYTES, OPEN_TIMEOUT_MS, MemberService
 from coord.server.rpc.admission import Admission

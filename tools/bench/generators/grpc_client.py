@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from coord.client.transport.channel import metadata_for
-from coord.grpc_events import prompt_events
+from coord.net.grpc_events import prompt_events
 
 OPTIONS = (
     # Otherwise all channels to one node share a connection.

@@ -23,7 +23,7 @@ import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.cadence import heartbeat_wait_ms
+from coord.client.lease.cadence import heartbeat_wait_ms
 from coord.client.transport import hedging
 from coord.client.transport.endpoints import BACKOFF_MS
 from coord.client.transport.hedging import SPARE_IDLE_MS

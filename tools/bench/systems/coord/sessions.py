@@ -20,7 +20,7 @@ import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2
-from coord.client.cadence import heartbeat_wait_ms
+from coord.client.lease.cadence import heartbeat_wait_ms
 from coord.client.transport.endpoints import BACKOFF_MS
 from coord.client.transport.path_search import READ_S
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all

@@ -17,13 +17,13 @@ from coord.api.v1 import member_pb2
 from coord.client.callbacks.processes import Process
 from coord.client.callbacks.stacks import thread_stack
 from coord.client.callbacks.watchdog import CHECK_MS, watchdog
+from coord.client.lease.stalls import WARN_EVERY_MS
 from coord.client.runtime.lateness import LatenessMeter
 from coord.client.runtime.timers import lateness_meter
 from coord.client.session import LeaseTracker
-from coord.client.stalls import WARN_EVERY_MS
 from coord.client.transport.stream import StreamFactory
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

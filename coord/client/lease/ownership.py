@@ -4,8 +4,8 @@ import os
 from collections.abc import Callable
 
 from coord.client.session import Authority, LeaseTracker
-from coord.host_clock import PauseMeter
 from coord.interfaces import Clock
+from coord.system.host_clock import PauseMeter
 
 
 class Ownership:

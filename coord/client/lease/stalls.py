@@ -16,7 +16,7 @@ from coord.client.runtime.loop_thread import THREAD_NAME
 from coord.client.runtime.timers import last_interruption, lateness_meter
 from coord.client.session import LeaseTracker
 from coord.interfaces import Clock, MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

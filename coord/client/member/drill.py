@@ -4,9 +4,9 @@ import os
 import signal
 import subprocess
 
-from coord.logqueue import sdk_logger, sdk_queue, stderr
+from coord.system.logqueue import sdk_logger, sdk_queue, stderr
 
-log = sdk_logger(__name__)
+log = sdk_logger("coord.client.drill")
 
 
 def perform(kind: str, duration_ms: int, drill_id: str) -> None:

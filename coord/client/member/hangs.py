@@ -6,9 +6,9 @@ from contextlib import contextmanager
 
 from coord.client.callbacks.calls import Call
 from coord.client.callbacks.stacks import locate
+from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
-from coord.client.runner import SessionRunner
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

@@ -14,7 +14,7 @@ from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.pool import ChannelPool
 from coord.core.spec import UINT32_MAX
 from coord.errors import CoordError, InvalidArgument, NotFound, TooMuch, Unavailable
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

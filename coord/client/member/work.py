@@ -8,14 +8,14 @@ from typing import TypeAlias
 
 from coord.client.callbacks.calls import Call, check_callback, current_call
 from coord.client.callbacks.spawned import POLL_MS, Spawned
-from coord.client.hangs import hang_timeout
+from coord.client.member.hangs import hang_timeout
+from coord.client.member.runner import SessionRunner
+from coord.client.member.slots import SlotCheck
 from coord.client.records import Grant
-from coord.client.runner import SessionRunner
 from coord.client.runtime.timers import DeadlineTimer
-from coord.client.slots import SlotCheck
 from coord.errors import InvalidArgument
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

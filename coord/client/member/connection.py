@@ -7,7 +7,7 @@ from coord.client.records import ConnectionStatus
 from coord.client.session import LeaseTracker
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Rejected
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

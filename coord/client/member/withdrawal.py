@@ -17,7 +17,7 @@ from coord.core.drain_times import DRAIN_TIMEOUT_MS, MARGIN_MS
 from coord.core.state import ROUTED_SLOT
 from coord.errors import CoordError, OutcomeUnknown, TooMuch, Unavailable
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

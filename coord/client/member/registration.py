@@ -10,8 +10,8 @@ from coord.client.transport.binding import ClusterBinding
 from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
 from coord.interfaces import RandomSource
-from coord.logqueue import sdk_logger
 from coord.system.files import write_atomically
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.joining")  # Logger names are public and do not follow file names.
 

@@ -15,30 +15,33 @@ from typing import assert_never
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import member_pb2
-from coord.client import drill
-from coord.client.backoff import PromotionBackoff
-from coord.client.blocked_loop import LeaseKeeper
 from coord.client.callbacks import exiting
 from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.sequencer import Callback, Callbacks
-from coord.client.connection import ConnectionMonitor
-from coord.client.diagnostics import DiagnosticsSender
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
-from coord.client.handoff import HandoffTracker
-from coord.client.handover import Handover
-from coord.client.joining import Joiner, closed_error
-from coord.client.losses import LossReporter
-from coord.client.ownership import Ownership
-from coord.client.pauses import PauseMonitor
+from coord.client.lease.blocked_loop import LeaseKeeper
+from coord.client.lease.handoff import HandoffTracker
+from coord.client.lease.ownership import Ownership
+from coord.client.lease.pauses import PauseMonitor
+from coord.client.lease.stalls import StallMonitor
+from coord.client.member import drill
+from coord.client.member.backoff import PromotionBackoff
+from coord.client.member.connection import ConnectionMonitor
+from coord.client.member.diagnostics import DiagnosticsSender
+from coord.client.member.handover import Handover
+from coord.client.member.joining import Joiner, closed_error
+from coord.client.member.losses import LossReporter
+from coord.client.member.registration import Registration
+from coord.client.member.releases import ReleaseSender
+from coord.client.member.serving import ServingReporter
+from coord.client.member.slots import SlotCount
+from coord.client.member.withdrawal import Withdrawal
 from coord.client.records import HEALTH, Grant, Primary
-from coord.client.registration import Registration
-from coord.client.releases import ReleaseSender
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer, lateness_meter
-from coord.client.serving import ServingReporter
 from coord.client.session import (
     Action,
     Demote,
@@ -52,15 +55,12 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
-from coord.client.slots import SlotCount
-from coord.client.stalls import StallMonitor
 from coord.client.transport.blocking import BlockingCaller
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
-from coord.client.withdrawal import Withdrawal
 from coord.errors import AlreadyExists, reason_of
 from coord.interfaces import Clock, MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 from coord.wire.restarts import decode_notice, encode_status
 
 log = sdk_logger("coord.client")

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from contextvars import Context
 
 from coord.api.v1 import member_pb2
-from coord.client.connection import NO_ANSWER, ConnectionMonitor
-from coord.client.predecessor import Predecessor, observe
-from coord.client.registration import Registration
+from coord.client.member.connection import NO_ANSWER, ConnectionMonitor
+from coord.client.member.predecessor import Predecessor, observe
+from coord.client.member.registration import Registration
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.pool import ChannelPool
@@ -23,7 +23,7 @@ from coord.errors import (
     Unavailable,
 )
 from coord.interfaces import MemberMs
-from coord.logqueue import sdk_logger
+from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 

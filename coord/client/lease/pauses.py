@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from coord.client.ownership import Ownership
+from coord.client.lease.ownership import Ownership
 from coord.client.runtime.timers import last_interruption
-from coord.host_clock import PauseMeter
 from coord.interfaces import Clock
-from coord.logqueue import sdk_logger
+from coord.system.host_clock import PauseMeter
+from coord.system.logqueue import sdk_logger
 from coord.wire.diagnostics import HOST_CLOCK_FAILS
 
 log = sdk_logger("coord.client")

@@ -1,0 +1,9 @@
+"""Runs one member. Start with `runner`, which connects the lease rules to all the rest.
+
+- Sessions: `joining` opens them, with the request in `registration`, and waits for a `predecessor`
+  that still holds the id. `connection` says why there is none.
+- Work: `work` is `run_while_primary`, and `hangs` its timeout. `slots` notices those that the group
+  lacks, `backoff` follows a failed promotion, and `drill` crashes or freezes the process.
+- Reports to the nodes: `serving`, `diagnostics` and `losses`.
+- Stopping: `handover` and `withdrawal` wait for the routers, and `releases` gives slots back.
+"""
