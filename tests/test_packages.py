@@ -1,5 +1,6 @@
 """Checks the shipped artifacts: wheel, sdist, systemd units, setup script and container files."""
 
+import io
 import os
 import re
 import subprocess
@@ -14,6 +15,7 @@ import yaml
 from packaging.version import Version
 
 from coord.config import load
+from coord.deployment.package import build_package
 
 pytestmark = pytest.mark.slow
 
@@ -59,6 +61,16 @@ def test_the_wheel_works_without_the_source(dist: Path, tmp_path: Path) -> None:
         )
         assert output.startswith(str(tmp_path)), "the source was used instead"
         assert "Usage:" in output, program
+
+
+def test_both_wheels_have_the_same_files_and_no_simulator(dist: Path) -> None:
+    def files(wheel: Path | io.BytesIO) -> set[str]:
+        with zipfile.ZipFile(wheel) as archive:
+            return {name for name in archive.namelist() if name.startswith("coord/")}
+
+    deployed, built = build_package(), files(*dist.glob("*.whl"))
+    assert not [name for name in built if name.startswith("coord/sim/")]
+    assert files(io.BytesIO(deployed.files[deployed.wheel_name])) == built
 
 
 def test_the_sdist_contains_the_build_and_deployment_files(dist: Path) -> None:
