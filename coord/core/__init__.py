@@ -11,6 +11,7 @@ been used.
 Read in this order:
 
 - `state`, `spec`, `commands` and `events`: the data model.
+- `levels`: which feature level each part of that model needs.
 - `leases`: the lease arithmetic that prevents two primaries at a time.
 - `fsm`: applies commands, on every node.
 - `planning`: decides which commands to propose, on the leader.

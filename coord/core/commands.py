@@ -10,6 +10,7 @@ Class and field names match the messages in proto/coord/store/v1 and cannot chan
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from coord.core import levels
 from coord.core.ids import (
     GroupName,
     Handle,
@@ -19,6 +20,7 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
+from coord.core.levels import command_since, field_since
 from coord.core.nodes import Roster
 from coord.core.restarts import Restart
 from coord.core.schedule import Appointment
@@ -50,9 +52,8 @@ class Open:
     request_id: str
     opening: Opening
     at_ms: WallMs = WallMs(0)
-    holds_ended: tuple[Term, ...] = ()
-    """For a lock, the leader adds the terms of the vacant slots whose `hold` it has waited for.
-    From feature level 8."""
+    holds_ended: tuple[Term, ...] = field_since(levels.LOCK_LEVEL, ())
+    """For a lock, the leader adds the terms of the vacant slots whose `hold` it has waited for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,10 +92,8 @@ class Renew:
     handles: tuple[Handle, ...] = ()
     sequences: tuple[int, ...] = ()
     taken: tuple[Taken, ...] = ()
-    progress: tuple[Progress, ...] = ()
-    """From feature level 3."""
-    serving: tuple[Serving, ...] = ()
-    """From feature level 8."""
+    progress: tuple[Progress, ...] = field_since(levels.GRANT_RULES_LEVEL, ())
+    serving: tuple[Serving, ...] = field_since(levels.SERVING_LEVEL, ())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,10 +129,10 @@ class SetHeirs:
     term: Term
     data: str = ""
     heirs: tuple[MemberId, ...] = ()
-    lineage: Lineage | None = None
+    lineage: Lineage | None = field_since(levels.LINEAGE_LEVEL, None)
     """None clears the record: an owner that does not maintain it makes it obsolete."""
-    replaces_data: str = ""
-    """The group's present identifier, to change it. Both fields need feature level 3."""
+    replaces_data: str = field_since(levels.LINEAGE_LEVEL, "")
+    """The group's present identifier, to change it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,7 +148,7 @@ class Grant:
     to: Handle
     forced: bool = False
     """An operator named this member although it is drained or `nofailover`."""
-    former_stopped: bool = False
+    former_stopped: bool = field_since(levels.FAILSAFE_LEVEL, False)
     """In failsafe mode: an operator declares every earlier primary dead."""
 
 
@@ -312,10 +311,11 @@ class KeepAppointment:
     at_ms: WallMs = WallMs(0)
 
 
+@command_since(levels.RESTART_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdvanceRestart:
     """Begins a scheduled restart (revision 0), or replaces its record with the next revision. An
-    outcome removes it from the schedule. From feature level 8."""
+    outcome removes it from the schedule."""
 
     request_id: str
     restart: Restart
@@ -336,13 +336,14 @@ class EndQuiet:
     it once it has led for `State.quiet_ms`."""
 
     at_ms: WallMs = WallMs(0)
-    epoch: int = 0
+    epoch: int = field_since(levels.RECEIPT_LEVEL, 0)
     """The command is ignored if this is not 0, and the cluster has moved on to a later epoch."""
 
 
+@command_since(levels.RECEIPT_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckReceipt:
-    """Recovers from a rollback if a client's receipt proves one. From feature level 9."""
+    """Recovers from a rollback if a client's receipt proves one."""
 
     receipt: bytes
     at_ms: WallMs = WallMs(0)
@@ -362,15 +363,16 @@ class SetNodes:
     at_ms: WallMs = WallMs(0)
 
 
+@command_since(levels.RECORDED_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaiseLevel:
     """Every node supports this feature level: later entries are applied by its rules."""
 
     level: int
-    cluster_uid: str = ""
-    """From level 6: becomes `Settings.cluster_uid`, unless the cluster has one."""
-    receipt_key: bytes = b""
-    """From level 9: becomes `State.receipt_key`, unless the cluster has one."""
+    cluster_uid: str = field_since(levels.IDENTITY_LEVEL, "")
+    """Becomes `Settings.cluster_uid`, unless the cluster has one."""
+    receipt_key: bytes = field_since(levels.RECEIPT_LEVEL, b"")
+    """Becomes `State.receipt_key`, unless the cluster has one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -384,10 +386,10 @@ class ConfiguredGroup:
     generation: int = 0
 
 
+@command_since(levels.CONFIGURE_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configure:
-    """Applies a configuration file, provided that the settings are still `previous`. From feature
-    level 4."""
+    """Applies a configuration file, provided that the settings are still `previous`."""
 
     request_id: str
     settings: Settings
@@ -397,6 +399,7 @@ class Configure:
     at_ms: WallMs = WallMs(0)
 
 
+@command_since(levels.FAILSAFE_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportFailsafe:
     """A member's registration and progress in failsafe mode; see `FailsafeReport` in the API."""
@@ -410,10 +413,10 @@ class ReportFailsafe:
     lowest_term: Term = Term(0)
     tested: LogIndex = LogIndex(0)
     unreachable: tuple[MemberId, ...] = ()
-    stopped_certificates: tuple[str, ...] = ()
-    """From feature level 7."""
+    stopped_certificates: tuple[str, ...] = field_since(levels.STOP_PROOF_LEVEL, ())
 
 
+@command_since(levels.FAILSAFE_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndFailsafeWait:
     """The failsafe limit of the group's former primary has passed. A leader proposes it once it has
@@ -423,9 +426,10 @@ class EndFailsafeWait:
     term: Term
 
 
+@command_since(levels.STOP_PROOF_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportStopped:
-    """Sets `Successor.stopped`, if the member still has this certificate. From feature level 7."""
+    """Sets `Successor.stopped`, if the member still has this certificate."""
 
     request_id: str
     group: GroupName
@@ -433,10 +437,11 @@ class ReportStopped:
     certificate: bytes
 
 
+@command_since(levels.STOP_PROOF_LEVEL, "ending a wait")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndWait:
     """An operator declares a group's former primaries dead. Without a group: all primaries of the
-    cluster that this one was restored from. From feature level 7."""
+    cluster that this one was restored from."""
 
     request_id: str
     group: GroupName = GroupName("")
@@ -445,9 +450,10 @@ class EndWait:
     at_ms: WallMs = WallMs(0)
 
 
+@command_since(levels.SERVING_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportRouter:
-    """Registers a router, records that it has drained, or removes it. From feature level 8."""
+    """Registers a router, records that it has drained, or removes it."""
 
     request_id: str = ""
     group: GroupName
@@ -456,9 +462,10 @@ class ReportRouter:
     leave: bool = False
 
 
+@command_since(levels.SERVING_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndRouterWait:
-    """The release request with this log index stops waiting for routers. From feature level 8."""
+    """The release request with this log index stops waiting for routers."""
 
     group: GroupName
     asked_index: LogIndex
@@ -468,18 +475,20 @@ class EndRouterWait:
     """The successor reports itself failed: the request is withdrawn instead."""
 
 
+@command_since(levels.LOCK_OPTIONS_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndMinHold:
-    """The minimum hold of the slots with these terms has passed. From feature level 10."""
+    """The minimum hold of the slots with these terms has passed."""
 
     group: GroupName
     terms: tuple[Term, ...] = ()
     at_ms: WallMs = WallMs(0)
 
 
+@command_since(levels.SERVING_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndPreparation:
-    """The release request with this log index lets its routers drain. From feature level 8."""
+    """The release request with this log index lets its routers drain."""
 
     request_id: str = ""
     group: GroupName
@@ -487,9 +496,10 @@ class EndPreparation:
     at_ms: WallMs
 
 
+@command_since(levels.SERVING_LEVEL)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportLoss:
-    """A member says why it has lost a term, or is about to. From feature level 8."""
+    """A member says why it has lost a term, or is about to."""
 
     request_id: str = ""
     group: GroupName

@@ -27,15 +27,8 @@ from dataclasses import replace
 
 from coord.core.ids import NO_SESSION, LogIndex, MemberId, Term
 from coord.core.leases import expiry_wait_ms
-from coord.core.state import (
-    REPLACEMENT_LEVEL,
-    Failsafe,
-    Group,
-    GroupSpec,
-    Session,
-    State,
-    Successor,
-)
+from coord.core.levels import REPLACEMENT_LEVEL
+from coord.core.state import Failsafe, Group, GroupSpec, Session, State, Successor
 
 SUCCESSORS_MAX = 16
 """The primary needs a promise from each of them, and every change is sent to all of them."""

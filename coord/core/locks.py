@@ -15,10 +15,9 @@ outlasts that lock's session. `coord.core.planning.min_holds` ends it.
 import re
 
 from coord.core.ids import NO_SESSION, SessionId
+from coord.core.levels import LOCK_LEVEL
 from coord.core.records import replace
 from coord.core.state import (
-    LOCK_LEVEL,
-    LOCK_OPTIONS_LEVEL,
     Cause,
     FailoverMode,
     Group,
@@ -38,11 +37,9 @@ UNMARKED_NAME = re.compile(r"lock-[A-Za-z0-9.-]*-(?P<pid>[0-9]+)-[0-9a-f]{8}")
 
 def normalize(state: State, opening: Opening) -> Opening:
     """Recognizes an unmarked use of a lock, and drops the options that do not apply to locks."""
-    if state.feature_level < LOCK_OPTIONS_LEVEL or not opening.lock:
+    if not opening.lock:
         opening = replace(opening, create=False, min_hold_ms=0)
-    if state.feature_level < LOCK_LEVEL:
-        return replace(opening, lock=LockMode.NONE)  # An older node does not see the field.
-    if not opening.lock and not is_unmarked_use(opening):
+    if state.feature_level < LOCK_LEVEL or not (opening.lock or is_unmarked_use(opening)):
         return opening
     return replace(
         opening,

@@ -19,14 +19,6 @@ from enum import IntEnum
 
 from coord.core.ids import NodeName
 
-FEATURE_LEVEL = 10
-"""The highest feature level that this version supports. 1: the nodes are those in the configuration
-file. 2: membership changes. 3: `State.feature_level`, and the rules and fields that depend on
-it. 4: the settings can change (`Configure`). 5: failsafe mode. 6: the cluster's UID and ancestors,
-and members' host clocks. 7: proof that a successor has stopped, and `EndWait`. 8: whether an
-owner serves, and routers. 9: receipts. 10: temporary groups and minimum holds of locks."""
-RECORDED_LEVEL = 3
-"""The lowest level that `RaiseLevel` can record. Nodes below it cannot decode that command."""
 REMOVED_KEPT = 1000
 """How many incarnations of removed nodes are remembered."""
 NODES_MAX = 64
@@ -64,7 +56,7 @@ class Roster:
     epoch: int = 0
     """0: the initial configuration, which is not stored in the log."""
     level: int = 0
-    """The feature level that every node must support (see FEATURE_LEVEL)."""
+    """The feature level that every node must support (see `coord.core.levels`)."""
     nodes: tuple[Node, ...] = ()
     removed: tuple[bytes, ...] = ()
     """Incarnations that may never rejoin."""

@@ -8,8 +8,9 @@ from collections.abc import Mapping
 
 from coord.core.commands import Progress
 from coord.core.ids import NO_SESSION, GroupName, Handle
+from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.planning.ranking import NO_REPORT, Report
-from coord.core.state import GRANT_RULES_LEVEL, State
+from coord.core.state import State
 
 
 class OwnerProgress:

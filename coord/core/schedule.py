@@ -5,10 +5,12 @@ the wall clock, which is safe because running a minute late does no harm. A dril
 entry that only one leader can get accepted, so a change of leader cannot run it twice.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import IntEnum
 
+from coord.core import levels
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
+from coord.core.levels import field_since
 from coord.core.restarts import RestartOptions
 from coord.core.time_windows import STEPS_MAX, TimeWindow, find_allowed_time, parse_window
 
@@ -31,7 +33,11 @@ class Appointment:
     id: str = ""
     """Assigned by the state machine and never reused."""
     group: GroupName
-    act: ScheduledAction = ScheduledAction.SWITCHOVER
+    act: ScheduledAction = field_since(
+        levels.ALWAYS,
+        ScheduledAction.SWITCHOVER,
+        values={levels.RESTART_LEVEL: lambda act: act == ScheduledAction.RESTART},
+    )
     kind: str = ""
     """For a drill: "switchover", "crash" or "freeze"."""
     slot: SlotIndex = SlotIndex(0)
@@ -50,8 +56,8 @@ class Appointment:
     """When the current run started. 0: it is not running."""
     outcome: str = ""
     """The outcome of the last run."""
-    restart: RestartOptions | None = field(default=None, repr=False)
-    """For a restart. From feature level 8."""
+    restart: RestartOptions | None = field_since(levels.RESTART_LEVEL, None)
+    """For a restart."""
 
 
 def due_at_ms(appointment: Appointment, now_ms: int, steps: int = STEPS_MAX) -> WallMs | None:

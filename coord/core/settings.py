@@ -6,6 +6,8 @@ Clients and `coordctl` import this, so it does not import the state, which is sl
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from coord.core import levels
+from coord.core.levels import field_since
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, PROBES, SLOTS_MAX, GroupSpec, SettingKind
 
 AUDIT_KEPT = 2000
@@ -23,11 +25,11 @@ class Settings:
     lease_max_ms: int = 60_000
     drift_ppm: int = 10_000
     """How much clock rates may differ, in parts per million (10_000 = 1 %)."""
-    cluster_uid: str = ""
-    """A random value that tells clusters with the same ID apart. From feature level 6."""
-    ancestors: tuple[str, ...] = ()
+    cluster_uid: str = field_since(levels.IDENTITY_LEVEL, "")
+    """A random value that tells clusters with the same ID apart."""
+    ancestors: tuple[str, ...] = field_since(levels.IDENTITY_LEVEL, ())
     """The identities of the clusters that this one was restored from, newest first (see
-    `coord.core.identity`). From feature level 6."""
+    `coord.core.identity`)."""
 
 
 class SpecProblem(NamedTuple):

@@ -2,21 +2,16 @@
 
 `GROUP_SETTINGS` lists the declarations. The API conversion (`coord.wire.api`), the `[[group]]`
 tables of the configuration file and `coordctl group create|set|show` are derived from it.
-
-To add a setting:
-
-1. Add a field to `GroupSpec`. Its default must keep the present behaviour and be 0, False or empty,
-   because records written by earlier versions decode to that.
-2. Add it to both `GroupSpec` messages, in proto/coord/api/v1/types.proto and
-   proto/coord/store/v1/record.proto, and run `scripts/gen_protos`. tests/wire/test_group_spec.py
-   checks that they match.
-3. Write the rule that uses it. A rule in `coord.core.fsm` needs a new feature level.
+docs/development/architecture.md has the steps for adding a setting.
 """
 
 import re
 from dataclasses import Field, dataclass, field, fields
 from enum import Enum, IntEnum
 from typing import Any, Final, TypeVar
+
+from coord.core import levels
+from coord.core.levels import ALWAYS, LaterValues, Since
 
 T = TypeVar("T")
 
@@ -57,9 +52,20 @@ class ZonePreference(IntEnum):
     OTHER = 2
 
 
-def _setting(default: T, help: str, *, minimum: int = 0, maximum: int = UINT32_MAX) -> T:
-    """Declares a field of `GroupSpec`. `maximum` applies to integers; see `Setting`."""
-    return field(default=default, metadata={"help": help, "minimum": minimum, "maximum": maximum})
+def _setting(
+    default: T,
+    help: str,
+    *,
+    since: int,
+    values: LaterValues | None = None,
+    label: str = "",
+    minimum: int = 0,
+    maximum: int = UINT32_MAX,
+) -> T:
+    """Declares a field of `GroupSpec`. `since` is the feature level that introduced it; see `Since`
+    for `values` and `label`. `maximum` applies to integers; see `Setting`."""
+    metadata = {"help": help, "minimum": minimum, "maximum": maximum}
+    return field(default=default, metadata={**metadata, "since": Since(since, label, values or {})})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,6 +78,7 @@ class GroupSpec:
         "active-active, and the slots are distributed over the members by weight.",
         minimum=1,
         maximum=SLOTS_MAX,
+        since=ALWAYS,
     )
     lease_ms: int = _setting(
         0,
@@ -79,44 +86,57 @@ class GroupSpec:
         "[timing]; any other value must be from 200ms to lease_max. A change applies only to "
         "sessions that are opened later.",
         minimum=LEASE_MIN_MS,
+        since=ALWAYS,
     )
     failover: FailoverMode = _setting(
         FailoverMode.AUTOMATIC,
         "In automatic mode coord replaces a failed primary. In manual mode it only proposes a "
         "successor, and an operator starts the failover.",
+        since=ALWAYS,
     )
     failback: Failback = _setting(
         Failback.NEVER,
         "With when_healthy, a member with a higher priority than the primary takes over once it "
         "is healthy. With never, the primary stays.",
+        since=ALWAYS,
     )
     failback_hold_ms: int = _setting(
-        30_000, "A member must have been healthy for this long before the group fails back to it."
+        30_000,
+        "A member must have been healthy for this long before the group fails back to it.",
+        since=ALWAYS,
     )
     by_progress: bool = _setting(
         False,
         "Prefers the candidate that reports the highest progress, such as its WAL position.",
+        since=ALWAYS,
     )
     max_lag: int = _setting(
         0,
         "A candidate that lags by more than this many units of progress is not eligible. 0 allows "
         "any lag.",
         maximum=INT64_MAX,
+        since=ALWAYS,
     )
     zone_preference: ZonePreference = _setting(
         ZonePreference.NONE,
         "Prefers a successor in the same zone as the previous primary, or in another zone.",
+        since=ALWAYS,
     )
     max_failovers: int = _setting(
         0,
         "Automatic failover stops after this many failovers within the flap window, and the group "
         "waits for an operator. 0 means no limit.",
+        since=ALWAYS,
     )
     flap_window_ms: int = _setting(
-        600_000, "Failovers within this period count towards the limit on automatic failovers."
+        600_000,
+        "Failovers within this period count towards the limit on automatic failovers.",
+        since=ALWAYS,
     )
     start_grace_ms: int = _setting(
-        0, "A member whose session is younger than this ranks below members with older sessions."
+        0,
+        "A member whose session is younger than this ranks below members with older sessions.",
+        since=ALWAYS,
     )
     hold_ms: int = _setting(
         0,
@@ -124,25 +144,31 @@ class GroupSpec:
         "again, so that late writes to a resource that cannot check terms can end first. It "
         "lengthens such a failover by this time. A switchover does not wait, because the owner "
         "confirms that it has stopped.",
+        since=ALWAYS,
     )
     release_timeout_ms: int = _setting(
         10_000,
         "An owner that is asked to release a slot loses its session unless it does so within this "
         "time.",
         minimum=1,
+        since=ALWAYS,
     )
     max_moves: int = _setting(
         0,
         "In an active-active group, at most this many slots move between live members at a time. "
         "0 selects 100, and so does any higher value.",
+        since=ALWAYS,
     )
     objective_ms: int = _setting(
         0,
         "Failovers and drills are measured against this target for the failover time. It must be "
         "at least the lease. 0 means no objective.",
+        since=ALWAYS,
     )
     drill_every_ms: int = _setting(
-        0, "coord warns when no drill has passed for this long. 0 disables the warning."
+        0,
+        "coord warns when no drill has passed for this long. 0 disables the warning.",
+        since=ALWAYS,
     )
     resume: bool = _setting(
         False,
@@ -150,6 +176,7 @@ class GroupSpec:
         "terms when that session ends, provided that it is eligible. The member needs a state "
         "file for that: the agent has one, and the SDK takes state_file. Without this setting, "
         "the successor is chosen as in any failover.",
+        since=ALWAYS,
     )
     probe: str = _setting(
         "",
@@ -157,6 +184,7 @@ class GroupSpec:
         'host, "tcp" connects to it, "http:/PATH" expects a status of 2xx or 3xx for that path, '
         'and "grpc" calls the gRPC health service. The result appears in the member list and in '
         "the record of a failover, but never causes one. An empty value disables probes.",
+        since=ALWAYS,
     )
     failsafe_ms: int = _setting(
         0,
@@ -164,12 +192,15 @@ class GroupSpec:
         "successor promises it not to take over. It needs one slot. Choose minutes, such as 5m: "
         "after a power loss of all members, the group waits this long. 0 or off turns the mode "
         "off.",
+        since=levels.FAILSAFE_LEVEL,
+        label="failsafe mode",
     )
     serve_timeout_ms: int = _setting(
         0,
         "An owner that has been starting or failing for this long is asked to release its slot, if "
         "a healthy member that has all its data can take over. 0 selects ten times the slowest "
         "start that the group has had, and at least 5m; before its first start there is no limit.",
+        since=levels.SERVING_LEVEL,
     )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from coord.core import levels
 from coord.core.ids import (
     NO_SESSION,
     TERM_COUNTER_BITS,
@@ -23,6 +24,7 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
+from coord.core.levels import Since, field_since
 from coord.core.nodes import Roster
 from coord.core.restarts import Restart
 from coord.core.schedule import Appointment
@@ -87,12 +89,11 @@ class ReleaseRequest:
     asked_index: LogIndex = LogIndex(0)
     """The log index of the request. `forced` covers only sessions that were opened before it."""
     asked_at_ms: WallMs = WallMs(0)
-    routers: tuple[str, ...] = field(default=(), repr=False)
-    """The routers that have yet to drain. The owner is asked only when there is none. From feature
-    level 8."""
-    preparing: bool = field(default=False, repr=False)
+    routers: tuple[str, ...] = field_since(levels.SERVING_LEVEL, ())
+    """The routers that have yet to drain. The owner is asked only when there is none."""
+    preparing: bool = field_since(levels.SERVING_LEVEL, False)
     """The routers do not drain yet, so that the owner can shorten its stop while it still gets
-    requests. Only while there are `routers`. From feature level 8."""
+    requests. Only while there are `routers`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,19 +110,18 @@ class Slot:
     vacant_detect_ms: int = 0
     """If the last owner had no immediate successor: how long it took to detect its failure."""
     release: ReleaseRequest | None = None
-    vacant_request: ReleaseRequest | None = None
-    """The last owner's `release`, kept until the next grant. From feature level 3."""
-    forced: bool = field(default=False, repr=False)
-    """An operator's failover granted this term. From feature level 3."""
-    starting: LogIndex = field(default=LogIndex(0), repr=False)
-    """Until the owner begins to serve: the log index of the grant with which it began to start.
-    From feature level 8."""
-    not_serving: bool = field(default=False, repr=False)
-    """The owner has a `Session.not_serving`. From feature level 8."""
-    loss_report: str = field(default="", repr=False)
-    """Why the owner expects to lose this term, for the transition. From feature level 8."""
-    min_hold_ms: int = field(default=0, repr=False)
-    """That of the lock that got this term, until it has passed. From feature level 10."""
+    vacant_request: ReleaseRequest | None = field_since(levels.GRANT_RULES_LEVEL, None)
+    """The last owner's `release`, kept until the next grant."""
+    forced: bool = field_since(levels.LINEAGE_LEVEL, False)
+    """An operator's failover granted this term."""
+    starting: LogIndex = field_since(levels.SERVING_LEVEL, LogIndex(0))
+    """Until the owner begins to serve: the log index of the grant with which it began to start."""
+    not_serving: bool = field_since(levels.SERVING_LEVEL, False)
+    """The owner has a `Session.not_serving`."""
+    loss_report: str = field_since(levels.SERVING_LEVEL, "")
+    """Why the owner expects to lose this term, for the transition."""
+    min_hold_ms: int = field_since(levels.LOCK_OPTIONS_LEVEL, 0)
+    """That of the lock that got this term, until it has passed."""
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -162,18 +162,17 @@ class Session:
     opened_at_ms: WallMs = WallMs(0)
     refused: str = ""
     """Not empty: renewals are refused for this reason, and the session ends when its lease does."""
-    host_clock: str = field(default="", repr=False)
-    """How the member notices a pause of its virtual machine; for display. From feature level 6."""
-    reports_serving: bool = field(default=False, repr=False)
-    """Its slots are starting until it says that it serves. From feature level 8, like the following
-    fields."""
-    not_serving: str = field(default="", repr=False)
+    host_clock: str = field_since(levels.IDENTITY_LEVEL, "")
+    """How the member notices a pause of its virtual machine; for display."""
+    reports_serving: bool = field_since(levels.SERVING_LEVEL, False)
+    """Its slots are starting until it says that it serves."""
+    not_serving: str = field_since(levels.SERVING_LEVEL, "")
     """Why it cannot do its work now. Recorded only while it owns a slot."""
-    not_serving_since_ms: WallMs = field(default=WallMs(0), repr=False)
-    lock: bool = field(default=False, repr=False)
+    not_serving_since_ms: WallMs = field_since(levels.SERVING_LEVEL, WallMs(0))
+    lock: bool = field_since(levels.LOCK_LEVEL, False)
     """It is one use of a lock."""
-    min_hold_ms: int = field(default=0, repr=False)
-    """See `coord.core.locks`. From feature level 10."""
+    min_hold_ms: int = field_since(levels.LOCK_OPTIONS_LEVEL, 0)
+    """See `coord.core.locks`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,12 +196,12 @@ class Opening:
     drillable: bool = False
     resume: SessionId = SessionId(b"")
     """The ID of the member's previous session, which proves that this is the same member."""
-    host_clock: str = field(default="", repr=False)
-    reports_serving: bool = field(default=False, repr=False)
-    lock: LockMode = field(default=LockMode.NONE, repr=False)
-    create: bool = field(default=False, repr=False)
-    """A lock asks for a temporary group if there is none. From feature level 10."""
-    min_hold_ms: int = field(default=0, repr=False)
+    host_clock: str = field_since(levels.IDENTITY_LEVEL, "")
+    reports_serving: bool = field_since(levels.SERVING_LEVEL, False)
+    lock: LockMode = field_since(levels.LOCK_LEVEL, LockMode.NONE)
+    create: bool = field_since(levels.LOCK_OPTIONS_LEVEL, False)
+    """A lock asks for a temporary group if there is none."""
+    min_hold_ms: int = field_since(levels.LOCK_OPTIONS_LEVEL, 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -223,10 +222,9 @@ class Member:
     ended_cause: Cause = Cause.NONE
     removing: bool = False
     """An operator removed the member. The record is deleted when its session has ended."""
-    passed_over_at_ms: WallMs = field(default=WallMs(0), repr=False)
-    """When it last gave up a slot that was still starting, unless it has begun to serve since. From
-    feature level 8."""
-    passed_over_ms: int = field(default=0, repr=False)
+    passed_over_at_ms: WallMs = field_since(levels.SERVING_LEVEL, WallMs(0))
+    """When it last gave up a slot that was still starting, unless it has begun to serve since."""
+    passed_over_ms: int = field_since(levels.SERVING_LEVEL, 0)
     """For how long from then on other members are preferred to it."""
 
 
@@ -257,9 +255,14 @@ class Move:
     """The new owner's term, or 0 if the slot became vacant."""
     old: MemberId = MemberId("")
     new: MemberId = MemberId("")
-    lock_session: SessionId = field(default=SessionId(b""), repr=False, compare=False)
+    lock_session: SessionId = field(
+        default=SessionId(b""),
+        repr=False,
+        compare=False,
+        metadata={"since": Since(levels.LOCK_LEVEL)},
+    )
     """The old owner's, if that was a lock that expired. No `Member` is left to hold this proof for
-    its report of the loss. From feature level 8."""
+    its report of the loss."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -282,10 +285,10 @@ class Transition:
     evidence: str = ""
     actor: str = ""
     verdicts: tuple[Verdict, ...] = ()
-    starting: int = field(default=0, repr=False)
-    """How many of the slots that it granted are still starting. From feature level 8."""
-    unserved_ms: int = field(default=0, repr=False)
-    """Not 0: a new owner lost its slot after this long, without having served. From level 8."""
+    starting: int = field_since(levels.SERVING_LEVEL, 0)
+    """How many of the slots that it granted are still starting."""
+    unserved_ms: int = field_since(levels.SERVING_LEVEL, 0)
+    """Not 0: a new owner lost its slot after this long, without having served."""
 
     @property
     def delay_ms(self) -> int:
@@ -321,12 +324,11 @@ class Successor:
     """The length of the promises that it asks for as primary."""
     since: LogIndex = LogIndex(0)
     """The version of the set that added this incarnation, or a stopped one that it replaces."""
-    key_since: LogIndex = field(default=LogIndex(0), repr=False)
-    """In this version and later ones, the member has this certificate or one that has `stopped`.
-    From feature level 7, like the following fields."""
-    witness: str = field(default="", repr=False)
+    key_since: LogIndex = field_since(levels.STOP_PROOF_LEVEL, LogIndex(0))
+    """In this version and later ones, the member has this certificate or one that has `stopped`."""
+    witness: str = field_since(levels.STOP_PROOF_LEVEL, "")
     """That of the session."""
-    stopped: bool = field(default=False, repr=False)
+    stopped: bool = field_since(levels.STOP_PROOF_LEVEL, False)
     """No process will promise or extend a lease with this certificate again."""
 
 
@@ -355,12 +357,12 @@ class Failsafe:
     """The version whose successors the owner has tested its links to."""
     unreachable: tuple[MemberId, ...] = ()
     """The successors that did not answer."""
-    dropped: tuple[Successor, ...] = field(default=(), repr=False)
+    dropped: tuple[Successor, ...] = field_since(levels.STOP_PROOF_LEVEL, ())
     """Replaced or removed since `former_term` was set, and known to every former primary. Proof of
-    their stop can still arrive. From feature level 7."""
-    earlier: tuple[Successor, ...] = field(default=(), repr=False)
+    their stop can still arrive."""
+    earlier: tuple[Successor, ...] = field_since(levels.REPLACEMENT_LEVEL, ())
     """For members that have lost their confirmed entry: it, and each later one that a primary may
-    know instead. From feature level 9."""
+    know instead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -389,27 +391,27 @@ class Group:
     """The promotable members: the primary that set the list, then the standbys that have every
     commit it acknowledged. No other member is eligible. Empty: no restriction. After a restore:
     UNKNOWN_HEIRS."""
-    progress: int = 0
-    """With `max_lag`: the last progress that its owners reported; 0: none. From feature level 3."""
-    lineage: Lineage | None = field(default=None, repr=False)
+    progress: int = field_since(levels.GRANT_RULES_LEVEL, 0)
+    """With `max_lag`: the last progress that its owners reported; 0: none."""
+    lineage: Lineage | None = field_since(levels.LINEAGE_LEVEL, None)
     created_at_ms: WallMs = WallMs(0)
-    from_file: GroupSpec | None = field(default=None, repr=False)
+    from_file: GroupSpec | None = field_since(levels.CONFIGURE_LEVEL, None)
     """The spec that a configuration file last gave it; values that differ were set by a command.
-    From feature level 4. Read it with `fsm.admin.spec_from_file`."""
-    failsafe: Failsafe | None = field(default=None, repr=False)
+    Read it with `fsm.admin.spec_from_file`."""
+    failsafe: Failsafe | None = field_since(levels.FAILSAFE_LEVEL, None)
     """Present while the rules of failsafe mode apply, which outlasts `spec.failsafe_ms`."""
-    slowest_start_ms: int = field(default=0, repr=False)
+    slowest_start_ms: int = field_since(levels.SERVING_LEVEL, 0)
     """The longest that one of its slots was starting before it served, apart from a database's
-    first start. From feature level 8."""
-    routers: tuple[Router, ...] = field(default=(), repr=False)
-    """Sorted by ID. From feature level 8."""
-    lock: bool = field(default=False, repr=False)
-    """Only locks use it (see `coord.core.locks`). From feature level 8."""
-    restarts: tuple[Restart, ...] = field(default=(), repr=False)
-    """The latest rolling restarts, oldest first. From feature level 8."""
-    temporary: bool = field(default=False, repr=False)
-    """See `coord.core.locks`. From feature level 10."""
-    creator: str = field(default="", repr=False)
+    first start."""
+    routers: tuple[Router, ...] = field_since(levels.SERVING_LEVEL, ())
+    """Sorted by ID."""
+    lock: bool = field_since(levels.LOCK_LEVEL, False)
+    """Only locks use it (see `coord.core.locks`)."""
+    restarts: tuple[Restart, ...] = field_since(levels.RESTART_LEVEL, ())
+    """The latest rolling restarts, oldest first."""
+    temporary: bool = field_since(levels.LOCK_OPTIONS_LEVEL, False)
+    """See `coord.core.locks`."""
+    creator: str = field_since(levels.LOCK_OPTIONS_LEVEL, "")
     """While it is temporary: the identity whose limit it counts towards."""
 
     @property
@@ -445,32 +447,6 @@ class Audit:
     """The digest of the previous entry (see `core.audit`), which makes tampering detectable."""
 
 
-GRANT_RULES_LEVEL = 3
-"""From this feature level, apply checks capacities and handover targets, and records progress."""
-LINEAGE_LEVEL = 3
-"""From this feature level, `Group.lineage` and `Slot.forced` are recorded."""
-CONFIGURE_LEVEL = 4
-"""From this feature level, `Configure` is accepted and `Group.from_file` is recorded."""
-FAILSAFE_LEVEL = 5
-"""From this feature level, a group may have `failsafe_ms`."""
-IDENTITY_LEVEL = 6
-"""From this feature level, the cluster has a UID and ancestors, and host clocks are recorded."""
-STOP_PROOF_LEVEL = 7
-"""From this feature level, `ReportStopped` and `EndWait` are accepted."""
-SERVING_LEVEL = 8
-"""From this feature level, slots record whether their owner serves, and routers can register."""
-DIAGNOSTICS_LEVEL = 8
-"""From this feature level, every node passes members' diagnostics on to the leader."""
-LOCK_LEVEL = 8
-"""From this feature level, sessions and groups record whether they are those of locks."""
-RESTART_LEVEL = 8
-"""From this feature level, groups can be restarted."""
-RECEIPT_LEVEL = 9
-"""From this feature level, the cluster issues receipts and `CheckReceipt` is accepted."""
-REPLACEMENT_LEVEL = 9
-"""From this feature level, `Failsafe.earlier` is recorded."""
-LOCK_OPTIONS_LEVEL = 10
-"""From this feature level, a lock can create a temporary group and have a minimum hold."""
 ROUTED_SLOT = SlotIndex(0)
 """The slot that routers follow."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
@@ -488,13 +464,6 @@ REQUESTS_KEPT = 10_000
 DEPARTED_KEPT = 256
 """A group keeps between this many and twice as many members that have no session. Those that left
 first are dropped first."""
-
-
-def required_level(spec: GroupSpec) -> tuple[int, str]:
-    """The feature level that a group with this spec needs, and the setting that needs it."""
-    if spec.serve_timeout_ms:
-        return SERVING_LEVEL, "serve_timeout"
-    return (FAILSAFE_LEVEL, "failsafe mode") if spec.failsafe_ms else (0, "")
 
 
 @dataclass(slots=True)
@@ -531,19 +500,21 @@ class State:
     quiet_ms: int = 0
     """The quiet period after a restore, or 0. No slot is granted until a leader has waited this
     long, because primaries of the old cluster may hold valid leases until then."""
-    awaited: dict[GroupName, Group] = field(default_factory=dict)
+    awaited: dict[GroupName, Group] = field(
+        default_factory=dict, metadata={"since": Since(levels.IDENTITY_LEVEL)}
+    )
     """Groups that do not exist, but whose primary from before a restore may still be running in
-    failsafe mode. A new group of that name takes over the wait in `failsafe`. From level 6."""
+    failsafe mode. A new group of that name takes over the wait in `failsafe`."""
     roster: Roster = field(default_factory=Roster)
     """The cluster configuration. Empty until the first membership change."""
-    feature_level: int = 0
+    feature_level: int = field_since(levels.RECORDED_LEVEL, 0)
     """The version of the rules that apply follows. 0, meaning the rules of levels 1 and 2, until
     every node supports a higher one (see `RaiseLevel`). It never decreases."""
-    receipt_key: bytes = field(default=b"", repr=False)
-    """Signs receipts (see `coord.core.receipts`). From feature level 9, like the next two."""
-    marks: bytes = field(default=b"", repr=False)
+    receipt_key: bytes = field_since(levels.RECEIPT_LEVEL, b"")
+    """Signs receipts (see `coord.core.receipts`)."""
+    marks: bytes = field_since(levels.RECEIPT_LEVEL, b"")
     """Those of the latest changes, oldest first."""
-    rollback: Audit | None = None
+    rollback: Audit | None = field_since(levels.RECEIPT_LEVEL, None)
     """The record of the rollback of all nodes with which the present epoch began."""
     unshared: dict[GroupName, dict[MemberId, Member]] = field(
         default_factory=dict, compare=False, repr=False

@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from coord.config.schema import Config, config_digest, nodes_digest
 from coord.core.ids import LogIndex, NodeName
-from coord.core.nodes import FEATURE_LEVEL, Node, Roster
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.transport.peers import PeerLinks

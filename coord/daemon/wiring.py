@@ -13,7 +13,7 @@ from coord.config.document import ConfigFile
 from coord.config.schema import Config, WebAuth
 from coord.config.timing import append_period_ms
 from coord.core.ids import NodeName
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.receipts import KEY_BYTES
 from coord.core.state import Group, Slot
 from coord.daemon.config_monitor import ConfigMonitor

@@ -51,7 +51,14 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.leases import LeaseClock
-from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
+from coord.core.levels import (
+    FEATURE_LEVEL,
+    IDENTITY_LEVEL,
+    RECEIPT_LEVEL,
+    RECORDED_LEVEL,
+    required_level,
+    without_newer,
+)
 from coord.core.planning.assignment import ended_holds
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
@@ -59,15 +66,7 @@ from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.receipts import find_missing
 from coord.core.records import replace
-from coord.core.state import (
-    IDENTITY_LEVEL,
-    RECEIPT_LEVEL,
-    Group,
-    Settings,
-    Slot,
-    State,
-    required_level,
-)
+from coord.core.state import Group, Settings, Slot, State
 from coord.engine.interface import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node import receipts
@@ -88,7 +87,7 @@ RETRY_MS = 500
 dropped if a leadership transfer is in progress."""
 LEVEL_WAIT_MS = 3000
 """How long the leader of a cluster without sessions waits for the feature level that a configured
-group needs, so that the group exists when the first member joins."""
+setting needs, so that the setting and its group exist when the first member joins."""
 RECONNECT_MS = 1500
 """After a restart of all nodes, no session opens for this long. Running clients reconnect within
 it, and their receipts reveal a rollback before a newcomer can get a term."""
@@ -175,6 +174,7 @@ class Leader:
         self._opens_from_ms = 0
         self._early_opens: list[tuple[Origin, str, bytes]] = []
         self._groups = groups
+        self._group_levels = {group.name: required_level(group.spec)[0] for group in groups}
         self._missing_level: int | None = None
         """The lowest feature level that a configured group needs which has not been created yet."""
         self._groups_proposed: tuple[Group, ...] = ()
@@ -263,15 +263,20 @@ class Leader:
 
     def _bootstrap(self, state: State, now_ms: int) -> bool:
         """Proposes the cluster settings and new configured groups. True: not applied yet."""
+        settings = without_newer(self._settings, state.feature_level)
+        is_incomplete = settings != self._settings and not state.settings.cluster_id
+        if is_incomplete and now_ms < self._deadline_ms:
+            self._raise_level(state, now_ms)
+            return True
         new = [group for group in self._groups if group.name not in state.seeded]
         # An older node would create a group without the settings that it does not know.
-        levels = {group.name: required_level(group.spec)[0] for group in new}
+        levels = {group.name: self._group_levels[group.name] for group in new}
         ready = tuple(group for group in new if levels[group.name] <= state.feature_level)
         self._missing_level = min(levels.values(), default=None)
         if ready or not state.settings.cluster_id:
             if ready != self._groups_proposed:
                 self._groups_proposed, self._retry_ms = ready, 0
-            command = Found(settings=self._settings, groups=ready, at_ms=self._clock.now_ms())
+            command = Found(settings=settings, groups=ready, at_ms=self._clock.now_ms())
             self._propose_with_retry(command, now_ms)
             return True
         if new and not state.sessions and now_ms < self._deadline_ms:

@@ -12,7 +12,7 @@ sessions and with higher terms (see `core.fsm.restore`).
 from collections.abc import Sequence
 
 from coord.core.fsm.machine import apply, update_digest
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import State
 from coord.engine.interface import Entry
 from coord.wire.commands import decode_command

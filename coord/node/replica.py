@@ -17,7 +17,7 @@ from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
 from coord.core.state import Group, Outcome, Settings, State
 from coord.engine.interface import COMMIT_WAIT_SHARE, Engine, Entry, Ready, StateSnapshot

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from math import inf
 
 from coord.core.ids import LogIndex
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.store.v1 import peer_pb2
 
 HOLD_S = 0.6

@@ -9,8 +9,9 @@ from math import inf
 
 from coord.core.commands import Serving
 from coord.core.ids import GroupName, Handle, WallMs
+from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.ranking import FAILED, Report
-from coord.core.state import SERVING_LEVEL, Session, State
+from coord.core.state import Session, State
 
 RECOVERY_MS = 1000
 """A session serves again at most once in this time. A failure is always written at once, so an

@@ -18,6 +18,7 @@ from hashlib import sha256
 from typing import Protocol
 
 from coord.core.ids import NodeName
+from coord.core.levels import CHECKPOINT_LEVEL
 from coord.core.nodes import Roster
 from coord.core.state import State
 from coord.engine.interface import Contradiction, RolledBack
@@ -36,10 +37,8 @@ BUSY_INTERVAL_S = 300.0
 """While a node is busy with its members. All nodes hash at once, which delays every renewal."""
 MIN_INTERVAL_S, MIN_INTERVAL_FACTOR = 0.5, 10
 """The same limits for checkpoints that `coordctl verify` requests."""
-CHECKPOINT_LEVEL = 3
-"""Nodes below this feature level add no checkpoints, neither as leader nor for `verify`."""
 MIXED_INTERVAL_S = 2.0
-"""Beside such a node, every other node adds one at this interval."""
+"""Beside a node below CHECKPOINT_LEVEL, every other node adds a checkpoint at this interval."""
 CHECKPOINTS_KEPT = 4
 """Digests in a report, so that a node that lags can still be compared."""
 POLL_S = 0.5

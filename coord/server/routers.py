@@ -10,11 +10,12 @@ from coord.core import commands
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, drain_timeout_ms, request_timeout_ms
 from coord.core.fsm import routers
 from coord.core.ids import NO_SESSION, GroupName, Handle, SessionId, Term
+from coord.core.levels import SERVING_LEVEL, without_newer
 from coord.core.planning.router_reports import OWNERS, PRIMARY, STANDBYS, RouterReport
 from coord.core.planning.routers import LEASE_MS
 from coord.core.replication import shorten
 from coord.core.serving import SlotState, slot_state
-from coord.core.state import ROUTED_SLOT, SERVING_LEVEL, Group, Router, State
+from coord.core.state import ROUTED_SLOT, Group, Router, State
 from coord.errors import Conflict, InvalidArgument, SessionLost, error_from_name
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
@@ -47,13 +48,11 @@ class Routers:
         state = self._coordinator.leader_view().state
         check_level(state)
         group = find_group(state, request.group)
+        given = request.router
+        router = Router(id=given.id, address=given.address, protocol=given.protocol)
         command = commands.ReportRouter(
             group=GroupName(request.group),
-            router=Router(
-                id=request.router.id,
-                address=request.router.address,
-                protocol=request.router.protocol,
-            ),
+            router=without_newer(router, state.feature_level),
             drained_term=Term(request.drained_term),
             leave=request.leave,
         )

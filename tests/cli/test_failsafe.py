@@ -4,7 +4,7 @@ import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.core.state import FAILSAFE_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL
 from coord.errors import Conflict
 
 

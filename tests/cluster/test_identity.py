@@ -10,7 +10,7 @@ import pytest
 
 import coord
 from coord.client.transport import survey
-from coord.core.state import IDENTITY_LEVEL
+from coord.core.levels import IDENTITY_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import Conflict, Unavailable
 from tests.support.agent.group import AgentGroup

@@ -12,7 +12,7 @@ import pytest
 import coord
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.config.access import token_digest
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout, NotFound, PermissionDenied
 from tests.support.cluster.coordctl import invoke_coordctl

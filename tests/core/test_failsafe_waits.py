@@ -14,9 +14,10 @@ from coord.core.commands import (
     ReportStopped,
 )
 from coord.core.fsm.restore import restore_state
+from coord.core.levels import STOP_PROOF_LEVEL
 from coord.core.planning.explain import explain
 from coord.core.planning.failsafe_status import assess_failsafe, list_restore_waits
-from coord.core.state import STOP_PROOF_LEVEL, Cause, GroupSpec
+from coord.core.state import Cause, GroupSpec
 from coord.server.member.failsafe import stop_report
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.failsafe import (

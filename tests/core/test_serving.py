@@ -8,12 +8,13 @@ from coord.core import commands as c
 from coord.core.events import ServingChanged, SlotsChanged, TakenOver
 from coord.core.fsm.restore import restore_state
 from coord.core.fsm.serving import PASSED_OVER_MAX_MS, PASSED_OVER_MIN_MS
+from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.explain import explain
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
 from coord.core.serving import slot_state
 from coord.core.slo import summarize_delays
-from coord.core.state import SERVING_LEVEL, Cause, Failback, FailoverMode, Group
+from coord.core.state import Cause, Failback, FailoverMode, Group
 from coord.wire.api import group_to_proto, transition_to_proto
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.harness import Harness, set_heirs

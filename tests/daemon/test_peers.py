@@ -7,7 +7,8 @@ import pytest
 
 from coord.config import config_digest, load
 from coord.core.ids import LogIndex, NodeName
-from coord.core.nodes import FEATURE_LEVEL, Node
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import Node
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
 from coord.daemon.peers import PeerAddresses, Peers

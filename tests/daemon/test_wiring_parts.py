@@ -10,7 +10,8 @@ import pytest
 from coord.config import parse
 from coord.config.schema import WebAuth
 from coord.core.commands import SetNodes
-from coord.core.nodes import FEATURE_LEVEL, Node
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import Node
 from coord.daemon import wiring
 from coord.daemon.local import LocalCluster
 from coord.errors import ConfigError, StorageError, Unavailable

@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.cluster_time import SETTLE_MS
 from coord.core.commands import PutGroup, SetPause
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.spec import GroupSpec
 from coord.node import replica
 from coord.node.cluster_clock import ClusterClock

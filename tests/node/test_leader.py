@@ -11,11 +11,11 @@ from coord.core import receipts
 from coord.core.events import Ended, Opened, Renewed
 from coord.core.fsm import transfers
 from coord.core.leases import LeaseClock
-from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL, FEATURE_LEVEL, RECORDED_LEVEL, SERVING_LEVEL
 from coord.core.planning.planner import REPORT_DELAY_MS
 from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
 from coord.core.serving import slot_state
-from coord.core.state import FAILSAFE_LEVEL, SERVING_LEVEL, Cause, Group, GroupSpec, Opening, State
+from coord.core.state import Cause, Group, GroupSpec, Opening, State
 from coord.engine.interface import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
@@ -35,10 +35,10 @@ PLAIN, FAILSAFE = Group(name="p"), Group(name="f", spec=GroupSpec(failsafe_ms=90
 
 
 class Node(Log):
-    def __init__(self, groups=(), uid="", **spec):
+    def __init__(self, groups=(), uid="", settings=SETTINGS, **spec):
         self.engine, self.leases, self.now_ms = ScriptedEngine(), LeaseClock(0), 10_000
         clock = ClusterClock("n1", SimpleNamespace(engine_s=lambda: 0, wall_ms=lambda: WALL_MS))
-        self.leader = Leader(self.engine, self.leases, SETTINGS, groups, clock, uid)
+        self.leader = Leader(self.engine, self.leases, settings, groups, clock, uid)
         super().__init__(**spec)
 
     def observe(self, events):
@@ -245,6 +245,18 @@ def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
     assert found.groups == (FAILSAFE,)
     node.apply(found)
     assert node.step() == []
+
+
+@pytest.mark.parametrize("in_time", [False, True])
+def test_a_cluster_is_founded_with_a_later_setting_only_at_its_feature_level(in_time):
+    later = replace(SETTINGS, ancestors=("old",))
+    node = Node(settings=later)
+    node.state = State(applied=1)
+    assert node.reach(LeaderPhase.CATCHING_UP).step(LEVEL_WAIT_MS - 1) == []
+    if in_time:
+        node.leader.peer_levels = {"n2": FEATURE_LEVEL, "n3": FEATURE_LEVEL}
+        node.apply(*node.step())
+    assert node.step(1) == [c.Found(settings=later if in_time else SETTINGS, at_ms=WALL_MS)]
 
 
 def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():

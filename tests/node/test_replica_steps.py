@@ -7,8 +7,9 @@ import pytest
 
 from coord.core import commands as c
 from coord.core.events import Answered
-from coord.core.nodes import FEATURE_LEVEL, initial_roster
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node as Peer
+from coord.core.nodes import initial_roster
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening, State
 from coord.engine.interface import Entry, StateSnapshot

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.node.report_position import HOLD_S, ReportPosition
 from coord.store.v1.peer_pb2 import NodeReport
 

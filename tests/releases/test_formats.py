@@ -7,12 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2, failsafe_pb2, member_pb2, types_pb2
-from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
 from coord.wire.fields import is_repeated
 from tests.support.releases.recordings import Release
@@ -44,8 +43,7 @@ NOW = messages(descriptor_pool.Default(), [module.DESCRIPTOR.name for module in 
 def before(release: Release) -> dict[str, Descriptor]:
     """The message types of `release`."""
     pool = descriptor_pool.DescriptorPool()
-    stored = (release.folder / "formats.binpb").read_bytes()
-    files = descriptor_pb2.FileDescriptorSet.FromString(stored).file
+    files = release.proto_files
     for file in files:
         pool.Add(file)
     return messages(pool, [file.name for file in files if file.name.startswith("coord/")])
@@ -147,39 +145,11 @@ def test_this_release_knows_every_field_of_the_previous_one(before: dict[str, De
             assert now.SerializeToString(deterministic=True) == complete
 
 
-def test_new_log_fields_need_a_higher_feature_level(
-    release: Release, before: dict[str, Descriptor]
-) -> None:
-    """A node of the previous release would ignore a new field, and its state would diverge."""
-    records = ("coord.store.v1.Command", "coord.store.v1.State")
-    grown = [
-        f"{name}.{field.name}"
-        for name in _reachable(NOW, *records)
-        for field in NOW[name].fields
-        if name not in before or field.number not in before[name].fields_by_number
-    ]
-    assert not grown or release.level < FEATURE_LEVEL, (
-        f"{grown}: raise core.nodes.FEATURE_LEVEL, and do not write them to the log before "
-        f"every node has reported that level (see State.feature_level)"
-    )
-
-
-def _reachable(kinds: dict[str, Descriptor], *names: str) -> set[str]:
-    found, open_ = set[str](), list(names)
-    while open_:
-        name = open_.pop()
-        if name not in found:
-            found.add(name)
-            parts = (field.message_type for field in kinds[name].fields)
-            open_ += [part.full_name for part in parts if part and part.full_name in kinds]
-    return found
-
-
 def test_the_previous_releases_log_and_snapshot_give_the_same_state(
     tmp_path: Path, release: Release, before: dict[str, Descriptor]
 ) -> None:
     """The digest must match too, because nodes of both releases compare it. If only the digest
-    differs, an event's repr has changed: a new field there needs `field(repr=False)`."""
+    differs, an event's repr has changed: a new field there must be declared with `field_since`."""
     shutil.copytree(release.folder / "disk", tmp_path / "disk")
     state = message_factory.GetMessageClass(before["coord.store.v1.State"])
     then = state.FromString((release.folder / "state.binpb").read_bytes())

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import coord
-from coord.core.state import LOCK_LEVEL, LOCK_OPTIONS_LEVEL
+from coord.core.levels import LOCK_LEVEL, LOCK_OPTIONS_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from coord.errors import Conflict, LockTimeout, NotFound
 from tests.support.releases.installations import run_from

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from coord.core.state import SERVING_LEVEL
+from coord.core.levels import SERVING_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.agent.group import AgentGroup
 from tests.support.agent.http_members import start_http_agent

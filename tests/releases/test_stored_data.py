@@ -10,7 +10,7 @@ import pytest
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.cluster.restore import reconfigure_as_new_cluster

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import (

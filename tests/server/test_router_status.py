@@ -7,10 +7,10 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.commands import AskedRelease, AskRelease, SetDrain
+from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.ranking import FAILED, NO_REPORT, Report, why_unfit
 from coord.core.replication import Replication, ReplicationState
 from coord.core.restarts import RestartStatus
-from coord.core.state import SERVING_LEVEL
 from coord.server.admin import operations
 from coord.server.router_targets import FIT_MS, UNFIT_MS
 from tests.support.server.one_node import OneNode, join

@@ -20,11 +20,12 @@ from coord.core.commands import (
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, PREPARE_TIMEOUT_MS
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.routers import ROUTERS_MAX
+from coord.core.levels import SERVING_LEVEL
 from coord.core.planning import requests
 from coord.core.planning.ranking import FAILED, Report
 from coord.core.planning.routers import LEASE_MS
 from coord.core.serving import SlotState, slot_state
-from coord.core.state import SERVING_LEVEL, Cause, Router
+from coord.core.state import Cause, Router
 from coord.errors import CoordError
 from coord.server.admin.switchover import run_switchover
 from coord.wire.states import decode_state, encode_state

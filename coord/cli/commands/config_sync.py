@@ -155,7 +155,7 @@ def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOpt
     comparison = Comparison(settings, file)
     changes, notes = comparison.select(Action.APPLY), list(comparison.consequences())
     if changes:
-        check_support(comparison.client, *(group.spec for group in comparison.plan.groups))
+        check_support(comparison.client, comparison.plan.settings, *comparison.plan.groups)
         _confirm_and_apply(settings, comparison, notes, change, ask=not yes)
     remaining = comparison.select(Action.RELOAD, Action.RESTART, Action.MANUAL)
     if settings.as_json:

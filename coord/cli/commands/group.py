@@ -34,8 +34,9 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.core.levels import required_level
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
-from coord.core.state import GroupSpec, required_level
+from coord.core.state import GroupSpec
 from coord.errors import Conflict, NotFound
 from coord.wire.conditions import assess_group, staleness_of
 
@@ -71,14 +72,17 @@ def _parse_duration_or_off(text: str) -> int:
 
 
 def _spec_of(given: dict[str, Any]) -> GroupSpec:
-    return GroupSpec(
-        **{one.attribute: given[one.name] for one in GROUP_SETTINGS if given[one.name]}
-    )
+    values: dict[str, Any] = {
+        one.attribute: one.choices[value] if one.kind is SettingKind.CHOICE else value
+        for one in GROUP_SETTINGS
+        if (value := given[one.name]) is not None
+    }
+    return GroupSpec(**values)
 
 
-def check_support(cluster: ClusterClient, *specs: GroupSpec) -> None:
+def check_support(cluster: ClusterClient, *records: object) -> None:
     """Raises Conflict. An older leader would ignore a new setting, and report success."""
-    level, setting = max(map(required_level, specs), default=(0, ""))
+    level, setting = required_level(*records)
     if not level:
         return
     status = cluster.call(

@@ -27,12 +27,10 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.core.levels import ANSWERING_LEVEL, CHECKPOINT_LEVEL
 from coord.errors import Unavailable
 from coord.system import SystemClock
 
-CHECKPOINT_LEVEL = 3
-ANSWERING_LEVEL = 6
-"""From this level on, a node reports its digest for the indexes that other releases report."""
 MIN_POLLS = 40
 POLL_INTERVAL_S = 0.25
 """Nodes report about once a second: ten seconds are enough for a busy cluster, too."""

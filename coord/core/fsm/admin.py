@@ -23,20 +23,10 @@ from coord.core.events import NodesChanged
 from coord.core.fsm import restarts
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, WallMs
+from coord.core.levels import CONFIGURE_LEVEL, STOP_PROOF_LEVEL
 from coord.core.records import replace
 from coord.core.settings import join_problems, validate_spec
-from coord.core.state import (
-    CONFIGURE_LEVEL,
-    DRILL,
-    DRILLS_KEPT,
-    STOP_PROOF_LEVEL,
-    Group,
-    GroupSpec,
-    Outcome,
-    Pause,
-    Slot,
-    State,
-)
+from coord.core.state import DRILL, DRILLS_KEPT, Group, GroupSpec, Outcome, Pause, Slot, State
 
 GROUPS_MAX = 10_000
 

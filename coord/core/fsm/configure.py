@@ -11,8 +11,9 @@ from dataclasses import replace
 from coord.core.commands import Configure, ConfiguredGroup
 from coord.core.fsm import admin
 from coord.core.fsm.transaction import Transaction, rejected
+from coord.core.levels import CONFIGURE_LEVEL
 from coord.core.settings import join_problems, validate_spec
-from coord.core.state import CONFIGURE_LEVEL, Outcome, Session, Settings, State
+from coord.core.state import Outcome, Session, Settings, State
 
 CHANGEABLE = ("cluster_name", "lease_default_ms", "lease_max_ms", "drift_ppm")
 """The fields of `Settings` that `Configure` sets."""

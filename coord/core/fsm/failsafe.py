@@ -10,7 +10,8 @@ from coord.core.commands import EndFailsafeWait, EndWait, ReportFailsafe, Report
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, GroupName
 from coord.core.leases import expiry_wait_ms
-from coord.core.state import STOP_PROOF_LEVEL, Failsafe, Outcome, Session, State, Successor
+from coord.core.levels import STOP_PROOF_LEVEL
+from coord.core.state import Failsafe, Outcome, Session, State, Successor
 
 
 def report(txn: Transaction, command: ReportFailsafe) -> Outcome:

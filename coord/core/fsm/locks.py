@@ -15,6 +15,7 @@ from coord.core.commands import EndMinHold, Open
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.fsm.transfers import must_hold, open_session, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, SlotIndex, Term
+from coord.core.levels import without_newer
 from coord.core.records import replace
 from coord.core.state import FailoverMode, Group, LockMode, Opening, Outcome, Session, Slot
 
@@ -25,7 +26,8 @@ TEMPORARY_PER_IDENTITY = 1_000
 
 def open_any_session(txn: Transaction, command: Open) -> Outcome:
     """Handles `Open`, for a lock or for a member of a service."""
-    opening = locks.normalize(txn.state, command.opening)
+    # An older node does not see the newer fields.
+    opening = locks.normalize(txn.state, without_newer(command.opening, txn.state.feature_level))
     is_missing = opening.group not in txn.state.groups
     if opening.create and is_missing and (rejection := _create_temporary(txn, opening)):
         return rejection

@@ -10,7 +10,8 @@ from coord.core.commands import ReportLoss
 from coord.core.events import EvidenceAdded
 from coord.core.fsm.transaction import Transaction
 from coord.core.history import append_transition, with_report
-from coord.core.state import SERVING_LEVEL, Cause, Move, Outcome, Slot, State, Transition
+from coord.core.levels import SERVING_LEVEL
+from coord.core.state import Cause, Move, Outcome, Slot, State, Transition
 
 
 def report(txn: Transaction, command: ReportLoss) -> Outcome:

@@ -74,9 +74,10 @@ from coord.core.fsm import (
 )
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
+from coord.core.levels import LOCK_LEVEL, STOP_PROOF_LEVEL
 from coord.core.locks import is_left_over
 from coord.core.records import replace
-from coord.core.state import LOCK_LEVEL, REQUESTS_KEPT, STOP_PROOF_LEVEL, Outcome, State
+from coord.core.state import REQUESTS_KEPT, Outcome, State
 
 
 def apply(state: State, index: LogIndex, command: Command) -> list[Event]:

@@ -28,9 +28,9 @@ from coord.core.fsm.old_authority import OldAuthority, judge
 from coord.core.fsm.transaction import Transaction
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.ids import TERM_COUNTER_BITS, GroupName, LogIndex, Term, WallMs
+from coord.core.levels import IDENTITY_LEVEL
 from coord.core.nodes import Roster
 from coord.core.state import (
-    IDENTITY_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Failsafe,

@@ -31,12 +31,10 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
+from coord.core.levels import GRANT_RULES_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
 from coord.core.records import replace
 from coord.core.state import (
     DEPARTED_KEPT,
-    GRANT_RULES_LEVEL,
-    LINEAGE_LEVEL,
-    LOCK_LEVEL,
     MOVES_RECORDED,
     Audit,
     Cause,

@@ -11,13 +11,11 @@ from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, Handle, SlotIndex, Term
+from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.records import replace
 from coord.core.serving import owner_serves
 from coord.core.state import (
-    GRANT_RULES_LEVEL,
-    IDENTITY_LEVEL,
     ROUTED_SLOT,
-    SERVING_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Group,
@@ -37,10 +35,6 @@ GRANTS_PER_ENTRY = 3_000
 
 def open_session(txn: Transaction, command: Open) -> Outcome:
     state, opening = txn.state, command.opening
-    if state.feature_level < IDENTITY_LEVEL:
-        opening = replace(opening, host_clock="")  # An older node does not see the field.
-    if state.feature_level < SERVING_LEVEL:
-        opening = replace(opening, reports_serving=False)
     group = state.groups.get(opening.group)
     if group is None or group.deleting:
         return rejected(

@@ -40,6 +40,7 @@ from coord.core.events import (
 from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
+from coord.core.levels import IDENTITY_LEVEL
 from coord.core.planning import moves, not_serving, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
@@ -53,7 +54,7 @@ from coord.core.planning.router_reports import REPETITION_MS, RouterReports
 from coord.core.planning.view import View
 from coord.core.records import replace
 from coord.core.slo import OUTAGES
-from coord.core.state import IDENTITY_LEVEL, ROUTED_SLOT, Cause, Group, Slot, State
+from coord.core.state import ROUTED_SLOT, Cause, Group, Slot, State
 
 RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""

@@ -9,13 +9,14 @@ from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, may_lack_data, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, MemberId, MonoMs, SlotIndex
+from coord.core.levels import LINEAGE_LEVEL
 from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
 from coord.core.planning.catch_up import why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
-from coord.core.state import LINEAGE_LEVEL, Cause, Group, Session, Slot
+from coord.core.state import Cause, Group, Session, Slot
 from coord.errors import Conflict, NotFound
 
 

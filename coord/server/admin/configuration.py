@@ -14,8 +14,9 @@ from coord.core.commands import Configure, ConfiguredGroup
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.configure import longest_lease
 from coord.core.ids import NodeName
+from coord.core.levels import CONFIGURE_LEVEL
 from coord.core.spec import LEASE_MIN_MS, LONGEST_MS
-from coord.core.state import CONFIGURE_LEVEL, Settings
+from coord.core.state import Settings
 from coord.errors import Conflict, InvalidArgument
 from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS

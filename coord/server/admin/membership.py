@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 from coord.api.v1 import admin_pb2
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
+from coord.core.levels import MEMBERSHIP_LEVEL
 from coord.core.nodes import Node, NodeRole, Roster, why_invalid_change
 from coord.errors import (
     AlreadyExists,
@@ -51,8 +52,6 @@ RETRY_INTERVAL_S: Final = 0.05
 LAG_MAX: Final = 500
 """A learner this many entries behind counts as caught up, since on a busy cluster it always lags a
 little. The engine checks again."""
-MEMBERSHIP_LEVEL: Final = 2
-"""The feature level that introduced the replicated cluster configuration."""
 _ADDRESS_FIELDS: Final = ("peer", "api", "http")
 
 

@@ -13,13 +13,14 @@ from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.availability import count_without_primary
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.invariants import check
+from coord.core.levels import DIAGNOSTICS_LEVEL
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.preference import preferences
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.planning.router_reports import PRIMARY
 from coord.core.serving import owner_serves, slot_state
-from coord.core.state import DIAGNOSTICS_LEVEL, Group, State
+from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
 from coord.node.client_certificates import client_certificates

@@ -8,9 +8,9 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import PutAppointment
 from coord.core.fsm.restarts import why_excluded
 from coord.core.ids import GroupName, MemberId, WallMs
+from coord.core.levels import RESTART_LEVEL
 from coord.core.restarts import Restart, RestartOptions, RestartStep
 from coord.core.schedule import Appointment, ScheduledAction
-from coord.core.state import RESTART_LEVEL
 from coord.errors import Conflict
 from coord.node.interface import Coordinator
 from coord.server.admin.restart_plan import GroupSurvey

@@ -6,10 +6,11 @@ machine would refuse.
 
 from typing import Any, Protocol
 
-from coord.core.commands import Command, Configure, EndWait, PutGroup
+from coord.core.commands import Command
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex
-from coord.core.state import STOP_PROOF_LEVEL, GroupSpec, State, required_level
+from coord.core.levels import FEATURE_LEVEL, required_level
+from coord.core.state import State
 from coord.errors import Conflict, error_from_name
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
@@ -43,10 +44,8 @@ class CommandSubmitter:
 
     async def submit(self, command: Command, call: AdminCall, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
-        for spec in _specs(command):
-            await self.require_level(*required_level(spec))
-        if isinstance(command, EndWait):
-            await self.require_level(STOP_PROOF_LEVEL, "ending a wait")
+        if self._coordinator.state.feature_level < FEATURE_LEVEL:  # Commands can be large.
+            await self.require_level(*required_level(command))
         state = self._coordinator.state
         if not dry_run:
             await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
@@ -69,9 +68,3 @@ class CommandSubmitter:
                 f"upgrade and start all nodes, then try again",
                 needed_level=level,
             )
-
-
-def _specs(command: Command) -> list[GroupSpec]:
-    if isinstance(command, Configure):
-        return [spec for group in command.groups for spec in (group.spec, group.from_file)]
-    return [command.spec] if isinstance(command, PutGroup) else []

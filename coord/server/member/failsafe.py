@@ -6,7 +6,8 @@ from coord.api.v1 import failsafe_pb2
 from coord.core import failsafe
 from coord.core.commands import ReportFailsafe, ReportStopped
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, Term
-from coord.core.state import STOP_PROOF_LEVEL, Group, Session, State, Successor
+from coord.core.levels import STOP_PROOF_LEVEL
+from coord.core.state import Group, Session, State, Successor
 from coord.errors import InvalidArgument
 from coord.wire.api import duration_to_proto
 

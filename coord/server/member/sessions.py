@@ -30,17 +30,8 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.state import (
-    LINEAGE_LEVEL,
-    ROUTED_SLOT,
-    Cause,
-    Group,
-    Lineage,
-    LockMode,
-    Opening,
-    Session,
-    State,
-)
+from coord.core.levels import LINEAGE_LEVEL
+from coord.core.state import ROUTED_SLOT, Cause, Group, Lineage, LockMode, Opening, Session, State
 from coord.errors import (
     AlreadyExists,
     Conflict,

@@ -15,8 +15,8 @@ from google.protobuf import message_factory
 from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2, types_pb2
+from coord.core.levels import RESTART_LEVEL
 from coord.core.planning.routers import move_allowance_ms
-from coord.core.state import RESTART_LEVEL
 from coord.errors import (
     CoordError,
     NotFound,

@@ -10,16 +10,8 @@ from collections.abc import Callable, Iterator, Sequence
 from coord.core.commands import DeleteGroup, Open, SetHeirs, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.ids import NO_SESSION
-from coord.core.state import (
-    GRANT_RULES_LEVEL,
-    Cause,
-    FailoverMode,
-    Group,
-    LockMode,
-    Session,
-    Slot,
-    State,
-)
+from coord.core.levels import GRANT_RULES_LEVEL
+from coord.core.state import Cause, FailoverMode, Group, LockMode, Session, Slot, State
 from coord.engine.interface import Entry
 from coord.sim.env.clock import MS, World
 from coord.wire.commands import decode_command

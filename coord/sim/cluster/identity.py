@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from coord.core.ids import NodeName
-from coord.core.nodes import FEATURE_LEVEL, Node, Roster
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.storage.identity import NodeIdentity, open_identity

@@ -7,7 +7,8 @@ from typing import Protocol
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
-from coord.core.nodes import FEATURE_LEVEL, Roster
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import Roster
 from coord.core.receipts import KEY_BYTES
 from coord.core.state import Group, Outcome, Slot
 from coord.daemon import quarantine

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from coord.core.commands import SetHeirs
 from coord.core.ids import MemberId, SlotIndex, Term
+from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.planning.ranking import DEGRADED, HEALTHY
-from coord.core.state import GRANT_RULES_LEVEL
 from coord.sim.cluster.member import SimMember
 from coord.sim.env.clock import SECOND
 from coord.sim.env.rng import SimRandomSource

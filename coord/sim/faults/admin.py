@@ -19,9 +19,10 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import GroupName, MemberId, SlotIndex, Term, WallMs
+from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.requests import failover, switchover
 from coord.core.schedule import Appointment
-from coord.core.state import SERVING_LEVEL, Outcome, Router
+from coord.core.state import Outcome, Router
 from coord.errors import CoordError, OutcomeUnknown, Rejected
 from coord.node.leader import LeaderPhase
 from coord.sim.cluster.member import ZONES

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from coord.core.cluster_time import TOLERANCE_MS
 from coord.core.commands import SetPause
 from coord.core.ids import GroupName, WallMs
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import State
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MS, SECOND

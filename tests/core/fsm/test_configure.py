@@ -7,7 +7,8 @@ import pytest
 from coord.core.commands import Found, PutGroup, RaiseLevel
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.restore import restore_state
-from coord.core.state import CONFIGURE_LEVEL, Group, GroupSpec
+from coord.core.levels import CONFIGURE_LEVEL
+from coord.core.state import Group, GroupSpec
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.configure import command, group
 from tests.support.core.harness import Harness

@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.commands import RaiseLevel
 from coord.core.fsm import admin, configure
-from coord.core.state import CONFIGURE_LEVEL, FAILSAFE_LEVEL
+from coord.core.levels import CONFIGURE_LEVEL, FAILSAFE_LEVEL
 from tests.support.core.configure import command, group
 
 

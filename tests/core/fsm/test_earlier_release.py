@@ -10,7 +10,7 @@ import unittest.mock
 
 import pytest
 
-from coord.core.state import FAILSAFE_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL
 from coord.wire.commands import encode_command
 from tests.support.core.random_logs import RandomLog
 from tests.support.releases.recordings import RELEASES

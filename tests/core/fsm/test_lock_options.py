@@ -8,9 +8,10 @@ from coord.core import commands as c
 from coord.core import receipts
 from coord.core.fsm import admin, locks
 from coord.core.fsm.restore import restore_state
+from coord.core.levels import LOCK_OPTIONS_LEVEL
 from coord.core.planning.explain import explain
 from coord.core.planning.requests import failover
-from coord.core.state import LOCK_OPTIONS_LEVEL, Cause, Group, GroupSpec, LockMode
+from coord.core.state import Cause, Group, GroupSpec, LockMode
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.harness import Harness
 

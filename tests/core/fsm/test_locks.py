@@ -8,11 +8,12 @@ from coord.core.availability import count_without_primary
 from coord.core.commands import Ending, RaiseLevel, RemoveMember, SetDrain, SetPause, Transfer
 from coord.core.fsm.restore import restore_state
 from coord.core.ids import MemberId, SlotIndex
+from coord.core.levels import LOCK_LEVEL
 from coord.core.planning.assignment import ended_holds
 from coord.core.planning.explain import explain
 from coord.core.planning.requests import failover, switchover
 from coord.core.slo import is_failover
-from coord.core.state import LOCK_LEVEL, Cause, Failback, FailoverMode, LockMode
+from coord.core.state import Cause, Failback, FailoverMode, LockMode
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import group_warnings
 from coord.wire.api import group_to_proto, transition_to_proto

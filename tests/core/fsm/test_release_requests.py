@@ -3,7 +3,8 @@
 import pytest
 
 from coord.core import commands as c
-from coord.core.state import GRANT_RULES_LEVEL, Cause
+from coord.core.levels import GRANT_RULES_LEVEL
+from coord.core.state import Cause
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from coord.core.fsm.old_authority import judge
 from coord.core.fsm.restore import EPOCH_MAX, epoch_at, restore_state
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.ids import TERM_COUNTER_BITS
+from coord.core.levels import IDENTITY_LEVEL
 from coord.core.nodes import Roster, initial_roster
 from coord.core.state import (
-    IDENTITY_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Failsafe,

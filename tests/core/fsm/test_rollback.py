@@ -8,7 +8,7 @@ from coord.core import receipts
 from coord.core.commands import CheckReceipt, EndQuiet, RaiseLevel
 from coord.core.fsm.restore import epoch_at, restore_state
 from coord.core.identity import EPOCH_START_MS
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import UNKNOWN_HEIRS
 from coord.node.receipts import RESEND_MS, UNMATCHED_MAX, Receipts
 from coord.wire.states import decode_state, encode_state

@@ -10,7 +10,8 @@ from coord.cli.commands.group import format_group
 from coord.cli.commands.status import format_status
 from coord.core.commands import DeleteGroup, Open, RemoveMember, Renew, ReportFailsafe
 from coord.core.ids import SessionId
-from coord.core.state import FAILSAFE_LEVEL, Opening
+from coord.core.levels import FAILSAFE_LEVEL
+from coord.core.state import Opening
 
 HOUR_MS = 3_600_000
 

@@ -18,10 +18,11 @@ from coord.core.commands import (
 )
 from coord.core.fsm.restore import restore_state
 from coord.core.fsm.transfers import is_eligible
+from coord.core.levels import RESTART_LEVEL
 from coord.core.planning.ranking import FAILED, Report
 from coord.core.replication import Replication, ReplicationState
 from coord.core.restarts import RestartPhase, RestartStatus
-from coord.core.state import RESTART_LEVEL, Cause
+from coord.core.state import Cause
 from coord.errors import Conflict
 from coord.server.admin import restart_runner
 from coord.server.admin.drills import Drills

@@ -6,7 +6,8 @@ import pytest
 from coord.api.v1 import member_pb2
 from coord.core.commands import Ending, Release, Transfer
 from coord.core.history import EVIDENCE_FULL, with_report
-from coord.core.state import SERVING_LEVEL, Cause
+from coord.core.levels import SERVING_LEVEL
+from coord.core.state import Cause
 from coord.wire.states import decode_state, encode_state
 from tests.support.server.one_node import OneNode, join
 

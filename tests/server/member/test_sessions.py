@@ -9,7 +9,8 @@ from coord.api.v1 import failsafe_pb2
 from coord.api.v1 import member_pb2 as pb
 from coord.config.access import Role
 from coord.core.commands import Ending, RaiseLevel, Release, Transfer
-from coord.core.state import FAILSAFE_LEVEL, LINEAGE_LEVEL, Cause, Lineage, Session
+from coord.core.levels import FAILSAFE_LEVEL, LINEAGE_LEVEL
+from coord.core.state import Cause, Lineage, Session
 from coord.errors import (
     Conflict,
     InvalidArgument,

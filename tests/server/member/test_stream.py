@@ -7,7 +7,7 @@ import pytest
 
 from coord.api.v1 import member_pb2 as pb
 from coord.core.commands import Grant, RaiseLevel, Transfer
-from coord.core.state import FAILSAFE_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL
 from coord.errors import InvalidArgument, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from coord.core.commands import Ending, PutGroup, Transfer
-from coord.core.state import SERVING_LEVEL, Cause
+from coord.core.levels import SERVING_LEVEL
+from coord.core.state import Cause
 from tests.support.server.requests import (
     ACCESS,
     CALLS,

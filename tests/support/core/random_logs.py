@@ -5,12 +5,10 @@ from dataclasses import replace
 
 from coord.core import commands as c
 from coord.core.fsm.machine import apply
+from coord.core.levels import CONFIGURE_LEVEL, FAILSAFE_LEVEL, LINEAGE_LEVEL
 from coord.core.nodes import initial_roster
 from coord.core.schedule import Appointment, ScheduledAction
 from coord.core.state import (
-    CONFIGURE_LEVEL,
-    FAILSAFE_LEVEL,
-    LINEAGE_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Group,

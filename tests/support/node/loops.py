@@ -8,7 +8,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import grpc
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
-from coord.core.nodes import FEATURE_LEVEL, initial_roster
+from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import initial_roster
 from coord.core.state import Group, Settings, Slot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings

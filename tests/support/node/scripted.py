@@ -4,7 +4,7 @@ from math import inf
 
 from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
 from coord.core.fsm.machine import apply
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
 from coord.engine.interface import EngineStatus, Leadership, PeerStatus, RaftRole, Ready
 from coord.wire.commands import decode_command

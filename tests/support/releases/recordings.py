@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-from coord.core.nodes import RECORDED_LEVEL
+from coord.core.levels import RECORDED_LEVEL
 
 RECORDED = Path(__file__).parents[2] / "releases/recorded"
 
@@ -25,6 +26,10 @@ class Release:
     def public_names(self) -> list[str]:
         """The Python names that it made public, each as "module:name"."""
         return (self.folder / "public-names.txt").read_text().split()
+
+    @property
+    def proto_files(self) -> list[FileDescriptorProto]:
+        return list(FileDescriptorSet.FromString((self.folder / "formats.binpb").read_bytes()).file)
 
     @property
     def level_in_state(self) -> int:

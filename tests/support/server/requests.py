@@ -13,8 +13,9 @@ from google.protobuf import message_factory
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.access import Access, Role, token_digest
 from coord.core.commands import Open, PutAppointment
+from coord.core.levels import CONFIGURE_LEVEL
 from coord.core.schedule import Appointment
-from coord.core.state import CONFIGURE_LEVEL, Opening
+from coord.core.state import Opening
 from coord.server.rpc.auth import Authorizer
 from tests.support.server.member_stream import TIMEOUT_S
 from tests.support.server.one_node import OneNode

@@ -3,7 +3,7 @@
 import hashlib
 from pathlib import Path
 
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL
 from tools.vm.checks import eventually, require
 from tools.vm.guest import Guest
 from tools.vm.manual import for_machine, section
