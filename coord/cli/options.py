@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 Response = TypeVar("Response", bound="Message")
+FILE = click.Path(path_type=Path, dir_okay=False)
+DIRECTORY = click.Path(path_type=Path, file_okay=False)
 
 
 def parse_duration(text: str) -> int:
@@ -52,6 +54,15 @@ def parse_duration(text: str) -> int:
 def parse_timeout(text: str) -> int:
     """Like `parse_duration`, but a bare number means seconds, as is usual for timeouts."""
     return parse_duration(f"{text}s" if re.fullmatch(r"[\d.]+", text) else text)
+
+
+file_option = functools.partial(click.option, type=FILE, metavar="FILE")
+duration_option = functools.partial(
+    click.option, type=parse_duration, metavar="DURATION", show_default=True
+)
+no_discover_option = click.option(
+    "--no-discover", is_flag=True, help="Use only the given endpoints, as behind a proxy."
+)
 
 
 @dataclass
@@ -159,7 +170,6 @@ def global_options(*, inner: bool) -> list[click.Option]:
             **kwargs,
         )
 
-    file = click.Path(path_type=Path, dir_okay=False)
     general = [
         option(
             "-e",
@@ -181,7 +191,7 @@ def global_options(*, inner: bool) -> list[click.Option]:
         option(
             "--config",
             env="COORD_CONFIG",
-            type=file,
+            type=FILE,
             metavar="FILE",
             help="Read node addresses from this cluster.toml.",
         ),
@@ -201,9 +211,9 @@ def global_options(*, inner: bool) -> list[click.Option]:
         ),
     ]
     security = [
-        option("--ca", env="COORD_CA", type=file, help="CA certificate for verifying the nodes."),
-        option("--cert", env="COORD_CERT", type=file, help="Client certificate."),
-        option("--key", env="COORD_KEY", type=file, help="Private key of the client certificate."),
+        option("--ca", env="COORD_CA", type=FILE, help="CA certificate for verifying the nodes."),
+        option("--cert", env="COORD_CERT", type=FILE, help="Client certificate."),
+        option("--key", env="COORD_KEY", type=FILE, help="Private key of the client certificate."),
         option("--token", env="COORD_TOKEN", help="Access token, instead of a client certificate."),
     ]
     return [*general, *security]
@@ -250,7 +260,11 @@ class _GlobalOptionsCommand(click.Command):
 
 
 class Command(_GlobalOptionsCommand):
-    """A leaf command. Turns a CoordError into an error message and an exit code."""
+    """A leaf command, whose function gets the `CliSettings` as its first argument. Turns a
+    CoordError into an error message and an exit code."""
+
+    def __init__(self, *args: Any, callback: Callable[..., Any], **settings: Any) -> None:
+        super().__init__(*args, callback=click.pass_obj(callback), **settings)
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

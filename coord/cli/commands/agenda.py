@@ -52,7 +52,6 @@ def agenda() -> None:
 
 @agenda.command("list")
 @click.argument("group", required=False, default="", shell_complete=GROUP)
-@click.pass_obj
 def list_agenda(settings: CliSettings, group: str) -> None:
     """List scheduled switchovers, restarts and drills, earliest first.
 
@@ -120,7 +119,6 @@ def _format_details(operation: types_pb2.Appointment) -> str:
 @agenda.command()
 @click.argument("id")
 @mutating
-@click.pass_obj
 def cancel(settings: CliSettings, id: str, change: ChangeOptions) -> None:
     """Cancel a scheduled operation. A switchover or drill that has already started continues.
 

@@ -25,7 +25,6 @@ from coord.wire.api import audit_from_proto
     help="Number of most recent entries to show.",
 )
 @click.option("--verify", is_flag=True, help="Verify the hash chain of all retained entries.")
-@click.pass_obj
 def audit(settings: CliSettings, limit: int, verify: bool) -> None:
     """Show the audit log of operator actions.
 

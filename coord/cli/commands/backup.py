@@ -16,7 +16,7 @@ from coord.api.v1 import admin_pb2
 from coord.cli.backup_file import format_time, read_backup, write_backup
 from coord.cli.backup_sources import from_any_node, from_data_directory, from_majority
 from coord.cli.commands.end_wait import send_end_wait
-from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
+from coord.cli.options import FILE, ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
 from coord.cli.restore_plan import build_initial_state, check_new_id
@@ -34,7 +34,7 @@ def backup() -> None:
 
 
 @backup.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=FILE)
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.option(
     "--stale",
@@ -48,7 +48,6 @@ def backup() -> None:
     help="Read the data directory of a stopped node, such as /var/lib/coord/n1, without changing "
     "it. Recent changes may be missing.",
 )
-@click.pass_obj
 def save(
     settings: CliSettings, file: Path, force: bool, stale: bool, data_dir: Path | None
 ) -> None:
@@ -103,7 +102,6 @@ def warn_if_stale(header: dict[str, Any]) -> None:
 
 @backup.command()
 @click.argument("file", type=BACKUP_FILE)
-@click.pass_obj
 def inspect(settings: CliSettings, file: Path) -> None:
     """Verify a backup and summarize its contents. Works offline.
 
@@ -179,7 +177,6 @@ def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
     "but the new cluster also waits for what it shows; repeatable.",
 )
 @click.option("--yes", is_flag=True, help="Confirm that the old cluster is permanently stopped.")
-@click.pass_obj
 def restore(
     settings: CliSettings,
     file: Path,
@@ -286,7 +283,6 @@ def restore(
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the audit log.")
 @mutating
-@click.pass_obj
 def end_wait(settings: CliSettings, yes: bool, reason: str, change: ChangeOptions) -> None:
     """Stop waiting for the old cluster's primaries after a restore. Unsafe unless all are dead.
 

@@ -1,24 +1,28 @@
 """`coordctl certs`: a minimal certificate authority for getting started."""
 
+from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Literal
 
 import click
 
-from coord.cli.options import CliSettings, CommandGroup
+from coord.cli.options import DIRECTORY, CliSettings, CommandGroup
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import load
 from coord.deployment.layout import DEPLOY_FILE
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
 
+days_option = partial(
+    click.option, "--days", show_default=True, type=click.IntRange(1), help="Validity in days."
+)
 directory_option = click.option(
     "--dir",
     "directory",
     default="certs",
     show_default=True,
-    type=click.Path(path_type=Path, file_okay=False),
+    type=DIRECTORY,
     help="Directory of the CA and the certificates it issues.",
 )
 
@@ -38,10 +42,7 @@ def certs() -> None:
 @certs.command()
 @directory_option
 @click.option("--name", default="coord", show_default=True, help="Name of the CA.")
-@click.option(
-    "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
-)
-@click.pass_obj
+@days_option(default=3650)
 def init(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     """Create a certificate authority: ca.crt (public) and ca.key (secret).
 
@@ -72,10 +73,7 @@ def init(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     help="Host name or IP address of the node; repeatable. Default: from cluster.toml.",
 )
 @click.option("--client", is_flag=True, help="Issue a certificate for a service or operator.")
-@click.option(
-    "--days", default=825, show_default=True, type=click.IntRange(1), help="Validity in days."
-)
-@click.pass_obj
+@days_option(default=825)
 def issue(
     settings: CliSettings,
     name: str,
@@ -114,10 +112,7 @@ def issue(
 @click.argument("name", required=False)
 @directory_option
 @click.option("--all", "renew_all", is_flag=True, help="Renew every certificate in the directory.")
-@click.option(
-    "--days", default=825, show_default=True, type=click.IntRange(1), help="Validity in days."
-)
-@click.pass_obj
+@days_option(default=825)
 def renew(
     settings: CliSettings, name: str | None, directory: Path, renew_all: bool, days: int
 ) -> None:
@@ -151,10 +146,7 @@ def renew(
 @certs.command()
 @directory_option
 @click.option("--name", default="coord", show_default=True, help="Name of the new CA.")
-@click.option(
-    "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
-)
-@click.pass_obj
+@days_option(default=3650)
 def rotate(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     """Start replacing the CA: create a new one and add it to ca.crt.
 
@@ -177,7 +169,6 @@ def rotate(settings: CliSettings, directory: Path, name: str, days: int) -> None
 
 @certs.command()
 @directory_option
-@click.pass_obj
 def retire(settings: CliSettings, directory: Path) -> None:
     """Finish replacing the CA: remove the old one from ca.crt.
 

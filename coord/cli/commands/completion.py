@@ -1,6 +1,7 @@
 """Shell completion of commands, and of group, member and node names from the live cluster."""
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 import click
 from click.shell_completion import CompletionItem, get_completion_class
@@ -18,7 +19,7 @@ Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]
 
 @click.command(cls=Command)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-def completion(shell: str) -> None:
+def completion(_: CliSettings, shell: str) -> None:
     """Print a shell completion script for commands, groups, members and nodes.
 
     \b
@@ -64,3 +65,4 @@ def _member_names(response: admin_pb2.GetStatusResponse, group: str) -> Iterable
 GROUP = _make_completer(lambda response, _: [group.name for group in response.groups])
 MEMBER = _make_completer(_member_names)
 NODE = _make_completer(lambda response, _: [node.name for node in response.nodes])
+member_option = partial(click.option, metavar="MEMBER", shell_complete=MEMBER)

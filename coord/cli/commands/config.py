@@ -23,7 +23,6 @@ def config() -> None:
 
 @config.command()
 @click.argument("file", required=False, type=click.Path(path_type=Path))
-@click.pass_obj
 def check(settings: CliSettings, file: Path | None) -> None:
     """Validate a cluster.toml and report all errors with line numbers.
 

@@ -107,7 +107,6 @@ def _echo(lines: Iterator[str], *, err: bool = False) -> None:
 
 @click.command(cls=Command)
 @click.argument("file", required=False, type=click.Path(path_type=Path))
-@click.pass_obj
 def diff(settings: CliSettings, file: Path | None) -> None:
     """Show the settings in a cluster.toml that are not in effect in the cluster.
 
@@ -139,7 +138,6 @@ def diff(settings: CliSettings, file: Path | None) -> None:
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @mutating
-@click.pass_obj
 def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOptions) -> None:
     """Put the leases, clock drift, name and groups of a cluster.toml into effect.
 

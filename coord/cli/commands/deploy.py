@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from coord.cli.options import CliSettings, Command
+from coord.cli.options import DIRECTORY, CliSettings, Command
 from coord.cli.output.render import GOOD, colorize, pluralize
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.errors import ConfigError
@@ -29,12 +29,11 @@ from coord.errors import ConfigError
 @click.option(
     "--export",
     "folder",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=DIRECTORY,
     metavar="FOLDER",
     help="Write each host's files to this new folder, and connect to no host.",
 )
 @click.option("--yes", is_flag=True, help="Accept downtime without a confirmation prompt.")
-@click.pass_obj
 def deploy(
     settings: CliSettings,
     dry_run: bool,

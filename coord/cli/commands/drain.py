@@ -33,7 +33,6 @@ GroupAndMember = tuple[str, str]
 @click.option("--reason", default="", help="Shown in `status` and `explain`.")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the primaries to move.")
 @mutating
-@click.pass_obj
 def drain(
     settings: CliSettings, zone: str, region: str, reason: str, no_wait: bool, change: ChangeOptions
 ) -> None:
@@ -57,7 +56,6 @@ def drain(
 @click.option("--zone", default="", help="Zone to undrain.")
 @click.option("--region", default="", help="Region to undrain.")
 @mutating
-@click.pass_obj
 def undrain(settings: CliSettings, zone: str, region: str, change: ChangeOptions) -> None:
     """Allow primaries in a drained zone or region again.
 

@@ -1,13 +1,14 @@
 """`coordctl drill`: run, schedule and report on failover drills."""
 
 from collections.abc import Iterator
+from functools import partial
 
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import cancel_operation, schedule, show_schedule
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, duration_option, mutating
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -28,6 +29,9 @@ from coord.cli.rpc.moves import read_allowance_ms
 KINDS = ["switchover", "crash", "freeze"]
 DRILL_TIMEOUT_MS = 120_000
 """Twice the default maximum lease: one for the failover and one for the failback."""
+kind_option = partial(
+    click.option, "--kind", default="switchover", show_default=True, type=click.Choice(KINDS)
+)
 
 
 @click.group(cls=CommandGroup)
@@ -37,15 +41,10 @@ def drill() -> None:
 
 @drill.command()
 @click.argument("group", shell_complete=GROUP)
-@click.option(
-    "--kind",
-    default="switchover",
-    show_default=True,
-    type=click.Choice(KINDS),
-    help="crash kills the primary and freeze suspends it; both need a member with `drillable` set.",
+@kind_option(
+    help="crash kills the primary and freeze suspends it; both need a member with `drillable` set."
 )
 @mutating
-@click.pass_obj
 def run(settings: CliSettings, group: str, kind: str, change: ChangeOptions) -> None:
     """Run a real failover of a group and record the result.
 
@@ -88,12 +87,7 @@ def format_outcome(result: admin_pb2.Drill, change: ChangeOptions) -> Iterator[s
 
 @drill.command("schedule")
 @click.argument("group", required=False, default="", shell_complete=GROUP)
-@click.option(
-    "--every",
-    type=parse_duration,
-    metavar="DURATION",
-    help="Repeat at this interval, e.g. 7d. Default: run once.",
-)
+@duration_option("--every", help="Repeat at this interval, e.g. 7d. Default: run once.")
 @click.option(
     "--window",
     "within",
@@ -107,18 +101,11 @@ def format_outcome(result: admin_pb2.Drill, change: ChangeOptions) -> Iterator[s
     metavar="HOURS",
     help='Forbidden time window, as for --window, or a date range: "2026-12-20/2027-01-05".',
 )
-@click.option(
-    "--kind",
-    default="switchover",
-    show_default=True,
-    type=click.Choice(KINDS),
-    help="Type of failure to simulate.",
-)
+@kind_option(help="Type of failure to simulate.")
 @click.option("--reason", default="", help="Shown in `agenda list`.")
 @click.option("--list", "listing", is_flag=True, help="List the scheduled drills.")
 @click.option("--cancel", metavar="ID", help="Cancel a scheduled drill.")
 @mutating
-@click.pass_obj
 def schedule_drill(
     settings: CliSettings,
     group: str,
@@ -165,7 +152,6 @@ def schedule_drill(
 
 @drill.command()
 @click.argument("group", required=False, default="", shell_complete=GROUP)
-@click.pass_obj
 def report(settings: CliSettings, group: str) -> None:
     """Show the recorded drills of one group or of all groups.
 

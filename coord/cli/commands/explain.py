@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.commands.completion import GROUP, MEMBER
+from coord.cli.commands.completion import GROUP, member_option
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.render import WARN, colorize, wrap
 from coord.cli.output.transitions import format_candidates
@@ -21,14 +21,7 @@ from coord.cli.rpc.endpoints import connect
     metavar="LOSS",
     help='Failure to simulate: "lose MEMBER", "lose zone Z" or "lose region R".',
 )
-@click.option(
-    "--member",
-    default="",
-    metavar="MEMBER",
-    shell_complete=MEMBER,
-    help="Explain why this member is or is not primary.",
-)
-@click.pass_obj
+@member_option("--member", default="", help="Explain why this member is or is not primary.")
 def explain(settings: CliSettings, group: str, what_if: str, member: str) -> None:
     """Explain the choice of primary, and predict its successor and the failover time.
 

@@ -35,7 +35,6 @@ def fence() -> None:
 
 @fence.command()
 @click.argument("target")
-@click.pass_obj
 def test(settings: CliSettings, target: str) -> None:
     """Check that TARGET rejects a write from a stale primary.
 

@@ -144,7 +144,6 @@ def group() -> None:
 
 
 @group.command("list")
-@click.pass_obj
 def list_groups(settings: CliSettings) -> None:
     """List all groups with their primaries and standbys.
 
@@ -159,7 +158,6 @@ def list_groups(settings: CliSettings) -> None:
 
 @group.command()
 @click.argument("group", shell_complete=GROUP)
-@click.pass_obj
 def show(settings: CliSettings, group: str) -> None:
     """Show a group's primary, members, warnings and settings.
 
@@ -215,7 +213,6 @@ def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
 @click.argument("group")
 @setting_options
 @mutating
-@click.pass_obj
 def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given: Any) -> None:
     """Create a group. Omitted settings have defaults that suit most services.
 
@@ -240,7 +237,6 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
 @click.argument("group", shell_complete=GROUP)
 @setting_options
 @mutating
-@click.pass_obj
 def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **given: Any) -> None:
     """Change settings of a group. Omitted settings keep their values.
 
@@ -279,7 +275,6 @@ def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **giv
 )
 @click.option("--yes", is_flag=True, help="Skip the prompt that --now shows on a terminal.")
 @mutating
-@click.pass_obj
 def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: ChangeOptions) -> None:
     """Delete a group. Its primary is demoted first, and members can no longer join.
 
@@ -330,7 +325,6 @@ def _check_wait_can_end(cluster: ClusterClient, group: str) -> None:
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the audit log.")
 @mutating
-@click.pass_obj
 def end_wait(
     settings: CliSettings, group: str, yes: bool, reason: str, change: ChangeOptions
 ) -> None:

@@ -22,12 +22,7 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
-from coord.cli.output.transitions import (
-    OUTAGES,
-    Transition,
-    format_movement,
-    percentile,
-)
+from coord.cli.output.transitions import OUTAGES, Transition, format_movement, percentile
 from coord.cli.rpc.endpoints import connect
 from coord.core.serving import SuccessorState
 
@@ -46,7 +41,6 @@ PERCENTILES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
     type=click.IntRange(1),
     help="Number of most recent transitions to show.",
 )
-@click.pass_obj
 def history(settings: CliSettings, group: str, limit: int) -> None:
     """Show past transitions with cause, evidence, delay and delay percentiles.
 

@@ -5,19 +5,15 @@ from pathlib import Path
 
 import click
 
-from coord.cli.options import CliSettings, Command
+from coord.cli.options import DIRECTORY, CliSettings, Command
 
 
 @click.command(cls=Command)
 @click.argument("name")
 @click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
 @click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path, file_okay=False),
-    help="Where to write the files. Default: ./NAME.",
+    "--dir", "directory", type=DIRECTORY, help="Where to write the files. Default: ./NAME."
 )
-@click.pass_obj
 def init(settings: CliSettings, name: str, hosts: tuple[str, ...], directory: Path | None) -> None:
     """Write the configuration and the certificates of a new cluster.
 

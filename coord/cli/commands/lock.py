@@ -16,7 +16,13 @@ import click
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.cli import INHERITED_ENVIRONMENT
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import CliSettings, Command, parse_timeout
+from coord.cli.options import (
+    CliSettings,
+    Command,
+    duration_option,
+    no_discover_option,
+    parse_timeout,
+)
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
@@ -40,24 +46,18 @@ COMMAND_BYTES_MAX = 160 << 10
 @click.option(
     "--create", is_flag=True, help="If there is no such group, use a temporary one of that name."
 )
-@click.option(
+@duration_option(
     "--min-hold",
     type=parse_timeout,
-    metavar="DURATION",
     help="Nobody else gets the lock until this long after this run did, even if it ends sooner.",
 )
-@click.option(
+@duration_option(
     "--stop-timeout",
     type=parse_timeout,
     default="5s",
-    show_default=True,
-    metavar="DURATION",
     help="Time from SIGTERM to SIGKILL when the lease is lost; less if the lease ends sooner.",
 )
-@click.option(
-    "--no-discover", is_flag=True, help="Use only the given endpoints, as behind a proxy."
-)
-@click.pass_obj
+@no_discover_option
 def lock(
     settings: CliSettings,
     group: str,

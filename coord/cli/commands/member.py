@@ -28,7 +28,6 @@ def member() -> None:
 
 @member.command("list")
 @click.argument("group", required=False, shell_complete=GROUP)
-@click.pass_obj
 def list_members(settings: CliSettings, group: str | None) -> None:
     """List the members of one or all groups with role, health, progress and lease.
 
@@ -125,7 +124,6 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
 @click.option("--reason", default="", help="Shown in `member list` and `explain`.")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the slots to move.")
 @mutating
-@click.pass_obj
 def drain(
     settings: CliSettings,
     group: str,
@@ -150,7 +148,6 @@ def drain(
 @click.argument("group", shell_complete=GROUP)
 @click.argument("member", shell_complete=MEMBER)
 @mutating
-@click.pass_obj
 def undrain(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:
     """Allow a drained member to own slots again.
 
@@ -169,7 +166,6 @@ def undrain(settings: CliSettings, group: str, member: str, change: ChangeOption
 @click.argument("group", shell_complete=GROUP)
 @click.argument("member", shell_complete=MEMBER)
 @mutating
-@click.pass_obj
 def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:
     """Remove a member from a group permanently.
 

@@ -25,7 +25,6 @@ def node() -> None:
 
 
 @node.command("list")
-@click.pass_obj
 def list_nodes(settings: CliSettings) -> None:
     """List nodes with their addresses, versions and applied log indexes.
 
@@ -97,7 +96,6 @@ def _address_options(*, required: bool) -> Callable[[F], F]:
 @_address_options(required=True)
 @click.option("--observer", is_flag=True, help="Serve clients, but never vote.")
 @mutating
-@click.pass_obj
 def add(
     settings: CliSettings, /, name: str, observer: bool, change: ChangeOptions, **addresses: Any
 ) -> None:
@@ -121,7 +119,6 @@ def add(
 @node.command()
 @click.argument("name", shell_complete=NODE)
 @mutating
-@click.pass_obj
 def remove(settings: CliSettings, name: str, change: ChangeOptions) -> None:
     """Remove a node permanently. It cannot rejoin with its old data.
 
@@ -140,7 +137,6 @@ def remove(settings: CliSettings, name: str, change: ChangeOptions) -> None:
 @click.argument("name", shell_complete=NODE)
 @_address_options(required=False)
 @mutating
-@click.pass_obj
 def replace(settings: CliSettings, /, name: str, change: ChangeOptions, **addresses: Any) -> None:
     """Replace a node that has lost its disk or its machine.
 
@@ -160,7 +156,6 @@ def replace(settings: CliSettings, /, name: str, change: ChangeOptions, **addres
 @node.command("transfer-leader")
 @click.argument("to", required=False, default="", shell_complete=NODE)
 @mutating
-@click.pass_obj
 def transfer_leader(settings: CliSettings, to: str, change: ChangeOptions) -> None:
     """Transfer Raft leadership to another node, e.g. before maintenance on the leader.
 

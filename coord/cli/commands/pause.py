@@ -5,7 +5,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, CliSettings, Command, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CliSettings, Command, duration_option, mutating
 from coord.cli.output.render import format_ms
 from coord.cli.rpc.endpoints import connect
 
@@ -13,15 +13,8 @@ from coord.cli.rpc.endpoints import connect
 @click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
 @click.option("--reason", default="", help="Shown in `status`.")
-@click.option(
-    "--for",
-    "for_ms",
-    type=parse_duration,
-    metavar="DURATION",
-    help="Resume automatically after this long.",
-)
+@duration_option("--for", "for_ms", help="Resume automatically after this long.")
 @mutating
-@click.pass_obj
 def pause(
     settings: CliSettings, group: str, reason: str, for_ms: int | None, change: ChangeOptions
 ) -> None:
@@ -49,7 +42,6 @@ def pause(
 @click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
 @mutating
-@click.pass_obj
 def resume(settings: CliSettings, group: str, change: ChangeOptions) -> None:
     """Resume automatic transitions of a paused group.
 

@@ -6,12 +6,12 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_scheduled
-from coord.cli.commands.completion import GROUP, MEMBER
+from coord.cli.commands.completion import GROUP, member_option
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import FAILED, with_connection_options
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, GOOD, WARN, colorize, printable, wrap
-from coord.cli.parsing.times import FutureTime, parse_future_time
+from coord.cli.parsing.times import FutureTime, at_option
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.errors import Conflict, OutcomeUnknown, after_change
@@ -35,25 +35,14 @@ PRIMARY_FIRST = (
 
 @click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
-@click.option(
-    "--member",
-    "members",
-    multiple=True,
-    metavar="MEMBER",
-    shell_complete=MEMBER,
-    help="Restart only this member. Repeat it for several.",
+@member_option(
+    "--member", "members", multiple=True, help="Restart only this member. Repeat it for several."
 )
 @click.option("--pending", is_flag=True, help="Restart only members that have a restart pending.")
-@click.option(
-    "--at",
-    type=parse_future_time,
-    metavar="TIME",
-    help="Schedule it for later, e.g. 02:00, 'Sat 2am' or +2h.",
-)
+@at_option
 @click.option("--yes", is_flag=True, help="Accept downtime without a confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the history.")
 @mutating
-@click.pass_obj
 def restart(
     settings: CliSettings,
     group: str,

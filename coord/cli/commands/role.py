@@ -34,7 +34,6 @@ PRIMARY, FAILED_PRIMARY, STANDBY, NONE = 8, 9, 0, 7
     is_flag=True,
     help="Print a libpq connection string that lists all members and selects the primary.",
 )
-@click.pass_obj
 def role(settings: CliSettings, group: str, member: str | None, libpq: bool) -> None:
     """Print a group's primary, or one member's role, as confirmed by a quorum.
 

@@ -10,7 +10,15 @@ from pathlib import Path
 import click
 
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import CliSettings, Command, parse_timeout
+from coord.cli.options import (
+    DIRECTORY,
+    CliSettings,
+    Command,
+    duration_option,
+    file_option,
+    no_discover_option,
+    parse_timeout,
+)
 from coord.cli.rpc.endpoints import resolve_credentials, resolve_endpoints
 from coord.client.transport.directory import NodeDirectory
 from coord.core.ids import NAME
@@ -64,12 +72,10 @@ def parse_limit(text: str) -> int:
     show_default=True,
     help="Which members get the callers. While no standby serves, the primary gets theirs.",
 )
-@click.option(
+@duration_option(
     "--max-lag",
     type=parse_limit,
     default=f"{MAX_LAG_MS // 1000}s",
-    show_default=True,
-    metavar="DURATION",
     help="With --to standbys: one that is further behind gets no callers.",
 )
 @click.option(
@@ -78,12 +84,10 @@ def parse_limit(text: str) -> int:
     help="Spread each host's sessions also for mysql, and for postgres with TLS. A request to"
     " cancel a query can then reach the wrong server.",
 )
-@click.option(
+@duration_option(
     "--hold-timeout",
     type=parse_limit,
     default=f"{HOLD_TIMEOUT_MS // 1000}s",
-    show_default=True,
-    metavar="DURATION",
     help="A request fails when it has waited this long for a primary.",
 )
 @click.option(
@@ -100,35 +104,20 @@ def parse_limit(text: str) -> int:
     help="For http: keep connections to the member open. That is faster, but a lost host then"
     " fails one more request of each caller.",
 )
-@click.option(
-    "--listen-cert",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="For grpc: callers use TLS, and the router shows them this certificate.",
+@file_option(
+    "--listen-cert", help="For grpc: callers use TLS, and the router shows them this certificate."
 )
-@click.option(
-    "--listen-key",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="The key of --listen-cert, unless it is in that file.",
+@file_option("--listen-key", help="The key of --listen-cert, unless it is in that file.")
+@file_option(
+    "--member-ca", help="For grpc: use TLS to the members, whose certificates this CA has signed."
 )
-@click.option(
-    "--member-ca",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="For grpc: use TLS to the members, whose certificates this CA has signed.",
-)
-@click.option(
+@file_option(
     "--auth-file",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
     help="For postgres: pool transactions with PgBouncer, which reads the callers' passwords here."
     " A caller then loses its session's state, such as SET and locks, after each transaction.",
 )
-@click.option(
+@file_option(
     "--pgbouncer-config",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
     help="With pooling: further settings of PgBouncer, such as TLS and pool sizes.",
 )
 @click.option(
@@ -140,15 +129,12 @@ def parse_limit(text: str) -> int:
 )
 @click.option(
     "--state",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=DIRECTORY,
     metavar="DIRECTORY",
     help="Keeps the last primary and the proxy's files."
     " Default: ~/.local/state/coord/router-GROUP-HOST-PORT.",
 )
-@click.option(
-    "--no-discover", is_flag=True, help="Use only the given endpoints, as behind a proxy."
-)
-@click.pass_obj
+@no_discover_option
 def router(
     settings: CliSettings,
     group: str,

@@ -1,5 +1,6 @@
 """`coordctl service`: add a program or a database to a cluster's directory."""
 
+from functools import partial
 from pathlib import Path
 
 import click
@@ -7,7 +8,7 @@ import click
 from coord.cli.options import CliSettings, CommandGroup
 from coord.net.addresses import join_address
 
-PORT = click.IntRange(1, 65_535)
+port_option = partial(click.option, type=click.IntRange(1, 65_535), metavar="PORT")
 
 
 @click.group(cls=CommandGroup)
@@ -32,10 +33,8 @@ def service() -> None:
     help="A host's name in deploy.toml, or a new host without a node as [NAME=][USER@]ADDRESS;"
     " repeatable. Default: all hosts.",
 )
-@click.option(
+@port_option(
     "--port",
-    type=PORT,
-    metavar="PORT",
     help="The port on which it listens. A program is healthy while that accepts connections."
     " Default for a database: 5432 or 3306.",
 )
@@ -47,16 +46,12 @@ def service() -> None:
 @click.option(
     "--virtual-ip", metavar="ADDRESS/PREFIX", help="Keep this address on the primary's host."
 )
-@click.option(
+@port_option(
     "--router",
-    type=PORT,
-    metavar="PORT",
     help="Run a router on each of the hosts, which leads callers from this port to the primary.",
 )
-@click.option(
+@port_option(
     "--read-router",
-    type=PORT,
-    metavar="PORT",
     help="For a database: run a router on each of the hosts, which spreads callers from this port"
     " over the standbys. They may not see the latest commits.",
 )
@@ -73,7 +68,6 @@ def service() -> None:
     " stay connected in a switchover. After each transaction, they lose SET, advisory locks,"
     " temporary tables, LISTEN and, on Debian 12, prepared statements.",
 )
-@click.pass_obj
 def add(
     settings: CliSettings,
     name: str,

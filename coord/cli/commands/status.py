@@ -64,7 +64,6 @@ COLOURS = {
 
 
 @click.command(cls=Command)
-@click.pass_obj
 def status(settings: CliSettings) -> None:
     """Show an overview of the cluster: warnings, nodes and groups.
 

@@ -6,12 +6,12 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import schedule
-from coord.cli.commands.completion import GROUP, MEMBER
+from coord.cli.commands.completion import GROUP, member_option
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, WARN, colorize, wrap
 from coord.cli.output.transitions import format_delay, format_movement
-from coord.cli.parsing.times import FutureTime, parse_future_time
+from coord.cli.parsing.times import FutureTime, at_option
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.moves import read_allowance_ms
 
@@ -19,29 +19,18 @@ SWITCHOVER_TIMEOUT_MS = 30_000
 """An owner has 10 s to release by default; after that its lease has to expire."""
 FAILOVER_TIMEOUT_MS = 90_000
 """The default maximum lease is 60 s."""
+slot_option = click.option(
+    "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
+)
 
 
 @click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
-@click.option(
-    "--to",
-    default="",
-    metavar="MEMBER",
-    shell_complete=MEMBER,
-    help="Member to promote. Default: the highest-ranked standby.",
-)
-@click.option(
-    "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
-)
+@member_option("--to", default="", help="Member to promote. Default: the highest-ranked standby.")
+@slot_option
 @click.option("--reason", default="", help="Recorded in the history.")
-@click.option(
-    "--at",
-    type=parse_future_time,
-    metavar="TIME",
-    help="Schedule it for later, e.g. 02:00, 'Sat 2am' or +2h.",
-)
+@at_option
 @mutating
-@click.pass_obj
 def switchover(
     settings: CliSettings,
     group: str,
@@ -85,12 +74,8 @@ def switchover(
 
 @click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
-@click.option(
-    "--to", required=True, metavar="MEMBER", shell_complete=MEMBER, help="Member to promote."
-)
-@click.option(
-    "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
-)
+@member_option("--to", required=True, help="Member to promote.")
+@slot_option
 @click.option(
     "--now",
     is_flag=True,
@@ -99,7 +84,6 @@ def switchover(
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the history.")
 @mutating
-@click.pass_obj
 def failover(
     settings: CliSettings,
     group: str,

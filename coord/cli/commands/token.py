@@ -25,7 +25,6 @@ ROLES = [role.name.lower() for role in Role]
 @click.option(
     "--group", "groups", multiple=True, help="Group of a member or router token; repeatable."
 )
-@click.pass_obj
 def token(settings: CliSettings, name: str, role: str, groups: tuple[str, ...]) -> None:
     """Generate an access token for NAME and its [[access]] section. Works offline.
 

@@ -14,7 +14,7 @@ from itertools import combinations
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.options import CliSettings, Command, parse_duration
+from coord.cli.options import CliSettings, Command, duration_option
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -37,14 +37,11 @@ POLL_INTERVAL_S = 0.25
 
 
 @click.command(cls=Command)
-@click.option(
+@duration_option(
     "--wait",
     "wait_ms",
-    type=parse_duration,
-    metavar="DURATION",
     help="How long to wait for missing nodes, e.g. one that was just restarted.",
 )
-@click.pass_obj
 def verify(settings: CliSettings, wait_ms: int | None) -> None:
     """Check that the invariants hold and that all nodes have the same state.
 

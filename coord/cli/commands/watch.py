@@ -25,7 +25,6 @@ WatchResponse = discovery_pb2.WatchResponse
 
 @click.command(cls=Command)
 @click.argument("group", required=False, default="", shell_complete=GROUP)
-@click.pass_obj
 def watch(settings: CliSettings, group: str) -> None:
     """Show transitions and role changes as they happen, until Ctrl-C.
 

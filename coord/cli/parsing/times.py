@@ -47,6 +47,14 @@ def parse_future_time(text: str) -> FutureTime:
     return FutureTime(at, at - now if _match_relative(text) else None)
 
 
+at_option = click.option(
+    "--at",
+    type=parse_future_time,
+    metavar="TIME",
+    help="Schedule it for later, e.g. 02:00, 'Sat 2am' or +2h.",
+)
+
+
 def _match_relative(text: str) -> re.Match[str] | None:
     return _RELATIVE.fullmatch(" ".join(text.split()))
 
