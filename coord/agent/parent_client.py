@@ -71,7 +71,7 @@ class ParentClient:
     def hold_lock(self, lock: int) -> None:
         """Passes the state directory's lock to the parent, which holds it as long as any of its
         processes runs."""
-        self._send({"lock": True}, [lock])
+        _send(self._channel, {"lock": True}, [lock])
 
     async def connect_guardian(
         self, name: str, *, cgroup: str, state: Path, exit_report_command: Sequence[str]
@@ -80,30 +80,21 @@ class ParentClient:
         processes have exited by then."""
         connected: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
         self._guardians[name] = connected
-        self._send(
-            {
-                "guard": name,
-                "cgroup": cgroup,
-                "state": str(state),
-                "last_word": list(exit_report_command),
-            }
-        )
+        request = {"guard": name, "cgroup": cgroup, "state": str(state)}
+        _send(self._channel, {**request, "last_word": list(exit_report_command)})
         return await connected
 
     def retain_guardians(self, names: Sequence[str]) -> None:
         """Stops the guardians and programs of all members other than these."""
-        self._send({"only": list(names)})
+        _send(self._channel, {"only": list(names)})
 
     def reload(self) -> None:
         """Has the parent replace this agent, if a new one can start."""
-        self._send({"reload": True})
+        _send(self._channel, {"reload": True})
 
     def announce_exit(self, code: int) -> None:
         """Announces that this agent is shutting down, so the parent exits too."""
-        self._send({"over": code})
-
-    def _send(self, message: dict[str, object], files: Sequence[int] = ()) -> None:
-        _send(self._channel, message, files)
+        _send(self._channel, {"over": code})
 
     def _receive(self) -> None:
         message, files = receive(self._channel)

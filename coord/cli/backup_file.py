@@ -55,7 +55,12 @@ def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
     if backup.stale_source:
         _check_not_older(file, backup)
         header["source"] = backup.stale_source[-MAX_SOURCE_LENGTH:]
-    _write_file(file, json.dumps(header).encode() + b"\n" + backup.state)
+    SystemDisk(file.absolute().parent).close()  # Creates the directory.
+    content = json.dumps(header).encode() + b"\n" + backup.state
+    try:
+        write_atomically(file, content, mode=0o600, shared_directory=True)
+    except OSError as error:
+        raise StorageError(f"{file} cannot be written: {error.strerror}") from error
     return header
 
 
@@ -77,15 +82,6 @@ def _check_not_older(file: Path, backup: Backup) -> None:
             f"{file} (log index {state.applied}) is more recent than {backup.stale_source} (log "
             f"index {backup.applied_index}). Nothing was saved: keep it, or choose another name"
         )
-
-
-def _write_file(file: Path, content: bytes) -> None:
-    """Write the file atomically and durably, readable only by its owner."""
-    SystemDisk(file.absolute().parent).close()  # Creates the directory.
-    try:
-        write_atomically(file, content, shared_directory=True)
-    except OSError as error:
-        raise StorageError(f"{file} cannot be written: {error.strerror}") from error
 
 
 def read_backup(file: Path) -> tuple[dict[str, Any], State]:

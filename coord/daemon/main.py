@@ -160,17 +160,15 @@ def main(
     given = {"host": listen} | {port: port_options[f"listen_{port}"] for port in PORTS}
     overrides = {key: value for key, value in given.items() if value}
     reserve_signals()
-    sys.exit(run(_serve_and_exit(config, node, first_start, joins, overrides)))
+    sys.exit(run(_run_and_exit(_serve(config, node, first_start, joins, overrides))))
 
 
-async def _serve_and_exit(
-    path: Path, name: str, first_start: bool, joins: bool, listen: dict[str, str]
-) -> int:
+async def _run_and_exit(serving: Coroutine[Any, Any, int]) -> int:
     """Exits the process directly. asyncio's shutdown starts a thread to join the others, which can
     hang forever on a node that has run out of memory or whose disk hangs."""
     exit_on_fatal_errors(_report_failure, EXIT_FAILURE)
     try:
-        code = await _serve(path, name, first_start, joins, listen)
+        code = await serving
     except (Exception, asyncio.CancelledError) as error:
         code = _report_failure(error)
     logging.shutdown()

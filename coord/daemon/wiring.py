@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import asdict, dataclass
-from functools import cache
+from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
 from typing import Self
 
@@ -31,6 +31,7 @@ from coord.engine.settings import EngineSettings
 from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.engine.transport.peers import PeerLinks
 from coord.errors import ConfigError, StorageError, Unavailable
+from coord.interfaces import NodeMs
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
@@ -83,6 +84,28 @@ class RunningNode:
         await self._stack.aclose()
 
 
+@dataclass(slots=True)
+class _Parts:
+    """What the steps of `start_node` share. The optional parts exist only after the coordinator."""
+
+    config: Config
+    clock: SystemClock
+    rng: SystemRandomSource
+    disk: SystemDisk
+    authorizer: Authorizer
+    credentials: NodeCredentials
+    bindings: dict[str, Binding]
+    peers: Peers
+    stack: AsyncExitStack
+    transport: PeerLinks | None = None
+    config_monitor: ConfigMonitor | None = None
+    acks: AckLatency | None = None
+
+    def send(self, peer: NodeName, envelope: peer_pb2.Envelope, *, flush: bool = False) -> bool:
+        """Stands in for the peer transport, because it and the coordinator each need the other."""
+        return self.transport is not None and self.transport.send(peer, envelope, flush=flush)
+
+
 async def start_node(
     config: Config,
     name: str,
@@ -102,7 +125,8 @@ async def start_node(
     """
     node_config = config.node(name)
     clock, rng = SystemClock(), SystemRandomSource()
-    authorizer = _create_authorizer(config, clock)
+    names, security = [node.name for node in config.nodes], config.security
+    authorizer = Authorizer(clock, names, security.access, insecure=security.insecure)
     credentials = await wait_for_certificates(
         config, name, lambda: NodeCredentials(config, name, authorizer, load_config)
     )
@@ -117,8 +141,8 @@ async def start_node(
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
         is_new = not guard.admitted.is_set()
         peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
-        links = _DeferredLinks(credentials)
-        coordinator, replica, engine = _create_coordinator(config, clock, rng, disk, links, peers)
+        parts = _Parts(config, clock, rng, disk, authorizer, credentials, bindings, peers, stack)
+        coordinator, replica, engine = _create_coordinator(parts)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def on_removed(reason: str) -> None:
@@ -130,31 +154,19 @@ async def start_node(
                 removed.set_exception(ConfigError(f"node {name} cannot continue: {advice}"))
 
         with _late_bind_errors():
-            await _connect_peers(
-                config,
-                bindings["peer"],
-                coordinator,
-                rng,
-                links,
-                peers,
-                credentials,
-                stack,
-                on_removed,
-            )
-            server, http = await _open_ports(
-                config, bindings, coordinator, clock, rng, authorizer, credentials, stack
-            )
-        links.acks = server.acks
+            await _connect_peers(parts, coordinator, on_removed)
+            server, http = await _open_ports(parts, coordinator)
+        parts.acks = server.acks
         watching = asyncio.get_running_loop().create_task(credentials.watch())
         stack.callback(watching.cancel)
         if file is not None:
-            links.config_monitor = ConfigMonitor(file, coordinator)
-            stack.callback(asyncio.create_task(links.config_monitor.run()).cancel)
+            parts.config_monitor = ConfigMonitor(file, coordinator)
+            stack.callback(asyncio.create_task(parts.config_monitor.run()).cancel)
 
         def reload() -> None:
             credentials.reload()
-            if links.config_monitor is not None:
-                links.config_monitor.reloaded()
+            if parts.config_monitor is not None:
+                parts.config_monitor.reloaded()
 
         async def run() -> None:
             await wait_for_other_nodes(coordinator, guard)
@@ -176,14 +188,7 @@ async def start_node(
         running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run))
         stack.push_async_callback(_stop_coordinator, running, coordinator)
         return RunningNode(
-            node_config.name,
-            coordinator,
-            server,
-            http,
-            bindings,
-            running,
-            reload,
-            stack.pop_all(),
+            node_config.name, coordinator, server, http, bindings, running, reload, stack.pop_all()
         )
 
 
@@ -209,42 +214,34 @@ def _late_bind_errors() -> Iterator[None]:
         raise
 
 
-async def _open_ports(
-    config: Config,
-    bindings: dict[str, Binding],
-    coordinator: Coordinator,
-    clock: SystemClock,
-    rng: SystemRandomSource,
-    authorizer: Authorizer,
-    credentials: NodeCredentials,
-    stack: AsyncExitStack,
-) -> tuple[ApiServer, HttpServer]:
+async def _open_ports(parts: _Parts, coordinator: Coordinator) -> tuple[ApiServer, HttpServer]:
     """Starts the servers for clients: gRPC, HTTP and, if configured, DNS."""
+    config, bindings, authorizer = parts.config, parts.bindings, parts.authorizer
     node_config = config.node(coordinator.name)
     limits = connection_limits(raise_descriptor_limit())
     log.info("connection limits", extra=asdict(limits))
     warn_about_missing_limits()
-    tracing = start_tracing(coordinator, stack)
+    tracing = start_tracing(coordinator, parts.stack)
     server = await start_server(
         coordinator,
         address=bindings["api"].address,
         ips=bindings["api"].ips,
-        clock=clock,
-        rng=rng,
-        credentials=credentials.api_credentials,
+        clock=parts.clock,
+        rng=parts.rng,
+        credentials=parts.credentials.api_credentials,
         connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
         authorizer=authorizer,
         config=config,
         wrapper=tracing.wrap if tracing else None,
     )
-    stack.push_async_callback(server.stop)
+    parts.stack.push_async_callback(server.stop)
     http = await start_http(
         coordinator,
         address=bindings["http"].address,
         ips=bindings["http"].ips,
         call=server.dispatcher.serve_http,
-        tls=credentials.http_context,
+        tls=parts.credentials.http_context,
         authenticate=authorizer.authenticate_page
         if config.security.pages is not WebAuth.OPEN
         else None,
@@ -255,13 +252,13 @@ async def _open_ports(
         else OperatorSessions(
             authorizer,
             server.dispatcher.serve_http,
-            clock,
-            rng,
+            parts.clock,
+            parts.rng,
             host=split_host_port(node_config.http)[0],
         ),
     )
-    stack.push_async_callback(http.close)
-    credentials.update_client_ports(server, http)
+    parts.stack.push_async_callback(http.close)
+    parts.credentials.update_client_ports(server, http)
     server.discovery.on_stale_term = http.metrics.count_stale_term
     server.acks.on_ack = http.metrics.observe_ack
     if binding := bindings.get("dns"):
@@ -275,13 +272,8 @@ async def _open_ports(
             ips=binding.ips,
             servers=[node.dns for node in config.nodes if node.dns],
         )
-        stack.callback(dns.close)
+        parts.stack.callback(dns.close)
     return server, http
-
-
-def _create_authorizer(config: Config, clock: SystemClock) -> Authorizer:
-    nodes, security = [node.name for node in config.nodes], config.security
-    return Authorizer(clock, nodes, security.access, insecure=security.insecure)
 
 
 async def _run_until_removed(
@@ -303,36 +295,16 @@ async def _stop_coordinator(running: asyncio.Task[None], coordinator: Coordinato
     coordinator.close()
 
 
-class _DeferredLinks:
-    """Stands in for the peer transport, because it and the coordinator each need the other."""
-
-    def __init__(self, credentials: NodeCredentials) -> None:
-        self.credentials = credentials
-        self.transport: PeerLinks | None = None
-        self.config_monitor: ConfigMonitor | None = None
-        self.acks: AckLatency | None = None
-        """Set once the server runs. Its latency goes into this node's reports."""
-
-    def send(self, peer: NodeName, envelope: peer_pb2.Envelope, *, flush: bool = False) -> bool:
-        return self.transport is not None and self.transport.send(peer, envelope, flush=flush)
-
-
-def _create_coordinator(
-    config: Config,
-    clock: SystemClock,
-    rng: SystemRandomSource,
-    disk: SystemDisk,
-    links: _DeferredLinks,
-    peers: Peers,
-) -> tuple[Coordinator, Replica, SyncObjEngine]:
+def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEngine]:
     """Creates the components that use no sockets, on the real disk and clock."""
+    config, peers = parts.config, parts.peers
     name, initial_roster = peers.name, peers.initial_roster()
     engine = SyncObjEngine(
         name=name,
         peers=[node.name for node in initial_roster.nodes],
-        clock=clock,
-        rng=rng,
-        disk=disk,
+        clock=parts.clock,
+        rng=parts.rng,
+        disk=parts.disk,
         settings=EngineSettings(
             election_min_ms=config.timing.election_min_ms,
             election_max_ms=config.timing.election_max_ms,
@@ -343,92 +315,77 @@ def _create_coordinator(
     replica = Replica(
         name=name,
         engine=engine,
-        clock=clock,
+        clock=parts.clock,
         settings=config.settings,
         groups=[
             Group(name=group, spec=spec, slots=(Slot(),) * spec.slots)
             for group, spec in config.groups
         ],
         snapshot_every=config.storage.snapshot_every,
-        cluster_uid=rng.token(8).hex(),
-        receipt_key=rng.token(KEY_BYTES),
+        cluster_uid=parts.rng.token(8).hex(),
+        receipt_key=parts.rng.token(KEY_BYTES),
     )
     coordinator = Coordinator(
         replica=replica,
         engine=engine,
-        links=links,
-        rng=rng,
+        links=parts,
+        rng=parts.rng,
         initial_roster=peers.initial_roster,
-        build_report=_create_reporter(config, peers, clock, disk, links),
+        build_report=partial(_build_report, parts, started_ms=parts.clock.node_ms()),
         timeout_factor=config.timing.timeout_factor,
     )
     return coordinator, replica, engine
 
 
-def _create_reporter(
-    config: Config, peers: Peers, clock: SystemClock, disk: SystemDisk, links: _DeferredLinks
-) -> Callable[[], peer_pb2.NodeReport]:
-    """Returns a function that builds this node's report, except for the engine's fields."""
-    node_config, started_ms = config.node(peers.name), clock.node_ms()
-
-    def build_report() -> peer_pb2.NodeReport:
-        report = peer_pb2.NodeReport(
-            version=coord_version(),
-            free_bytes=disk.free_bytes(),
-            free_inodes=disk.free_inodes(),
-            rss_bytes=resident_bytes(),
-            zone=node_config.zone,
-            api=node_config.api,
-            http=node_config.http,
-            uptime_ms=clock.node_ms() - started_ms,
-            feature_level=FEATURE_LEVEL,
-            incarnation=peers.hello.incarnation,
-        )
-        if links.transport is not None:
-            round_trips_ms = [link.round_trip_ms for link in links.transport.connected.values()]
-            report.round_trip_ms = max(round_trips_ms, default=0.0)
-        if links.acks is not None:
-            links.acks.add_to_report(report)
-        if links.config_monitor is not None:
-            links.config_monitor.add_to_report(report)
-        links.credentials.add_to_report(report)
-        return report
-
-    return build_report
+def _build_report(parts: _Parts, started_ms: NodeMs) -> peer_pb2.NodeReport:
+    """This node's report, except for the engine's fields."""
+    node_config = parts.config.node(parts.peers.name)
+    report = peer_pb2.NodeReport(
+        version=coord_version(),
+        free_bytes=parts.disk.free_bytes(),
+        free_inodes=parts.disk.free_inodes(),
+        rss_bytes=resident_bytes(),
+        zone=node_config.zone,
+        api=node_config.api,
+        http=node_config.http,
+        uptime_ms=parts.clock.node_ms() - started_ms,
+        feature_level=FEATURE_LEVEL,
+        incarnation=parts.peers.hello.incarnation,
+    )
+    if parts.transport is not None:
+        round_trips_ms = [link.round_trip_ms for link in parts.transport.connected.values()]
+        report.round_trip_ms = max(round_trips_ms, default=0.0)
+    for part in (parts.acks, parts.config_monitor, parts.credentials):
+        if part is not None:
+            part.add_to_report(report)
+    return report
 
 
 async def _connect_peers(
-    config: Config,
-    binding: Binding,
-    coordinator: Coordinator,
-    rng: SystemRandomSource,
-    links: _DeferredLinks,
-    peers: Peers,
-    credentials: NodeCredentials,
-    stack: AsyncExitStack,
-    on_removed: Callable[[str], None],
+    parts: _Parts, coordinator: Coordinator, on_removed: Callable[[str], None]
 ) -> None:
     """Starts the peer transport. Calls `on_removed` if a peer reports this node's removal."""
-    name = coordinator.name
+    name, config, peers = coordinator.name, parts.config, parts.peers
+    binding = parts.bindings["peer"]
 
     def connected(peer: NodeName) -> None:
         peers.peer_connected(peer)
         coordinator.connected(peer)
 
-    links.transport = peers.links = PeerLinks(
+    parts.transport = peers.links = PeerLinks(
         name=name,
         addresses={node.name: node.peer for node in config.nodes},
         listen=binding.address,
         hello=peers.hello,
-        rng=rng,
+        rng=parts.rng,
         on_message=coordinator.receive,
         on_connected=connected,
         on_disconnected=coordinator.disconnected,
         on_hello=peers.check_peer,
         on_removed=on_removed,
-        tls=credentials.peer_contexts(),
+        tls=parts.credentials.peer_contexts(),
         election_max_ms=config.timing.election_max_ms,
     )
-    credentials.update_peer_port(links.transport)
-    await links.transport.start(binding.ips)
-    stack.push_async_callback(links.transport.close)
+    parts.credentials.update_peer_port(parts.transport)
+    await parts.transport.start(binding.ips)
+    parts.stack.push_async_callback(parts.transport.close)

@@ -25,7 +25,7 @@ from coord.cli.options import (
 )
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
-from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
+from coord.cli.rpc.endpoints import create_client, resolve_for_sdk
 from coord.client.locks.holders import enclosing_holders, may_be_ancestor
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
@@ -111,10 +111,7 @@ def lock(
             exit_not_acquired(group, holders)
         if sys.stderr and sys.stderr.isatty():
             click.echo(f"Waiting for '{group}', which is held by {holders[0]}.", err=True)
-    endpoints, config = resolve_endpoints(settings)
-    tls, token = resolve_credentials(settings, config)
-    # The file may be renewed while the command runs.
-    token_file = config.client.token_file if config and not settings.token else None
+    endpoints, tls, token = resolve_for_sdk(settings)
     timeout_ms = settings.timeout or DEFAULT_TIMEOUT_MS
     request = LockRequest(
         group=group,
@@ -129,7 +126,7 @@ def lock(
         stop_timeout_ms=stop_timeout,
         endpoints=endpoints,
         tls=tls,
-        token=token_file or token or None,
+        token=token,
         discover=NodeDirectory.of(endpoints, not no_discover, str(cluster)),
     )
 

@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -19,7 +20,7 @@ from coord.cli.options import (
     no_discover_option,
     parse_timeout,
 )
-from coord.cli.rpc.endpoints import resolve_credentials, resolve_endpoints
+from coord.cli.rpc.endpoints import resolve_for_sdk
 from coord.client.transport.directory import NodeDirectory
 from coord.core.ids import NAME
 from coord.router.settings import (
@@ -74,6 +75,7 @@ def parse_limit(text: str) -> int:
 )
 @duration_option(
     "--max-lag",
+    "max_lag_ms",
     type=parse_limit,
     default=f"{MAX_LAG_MS // 1000}s",
     help="With --to standbys: one that is further behind gets no callers.",
@@ -86,6 +88,7 @@ def parse_limit(text: str) -> int:
 )
 @duration_option(
     "--hold-timeout",
+    "hold_timeout_ms",
     type=parse_limit,
     default=f"{HOLD_TIMEOUT_MS // 1000}s",
     help="A request fails when it has waited this long for a primary.",
@@ -137,23 +140,13 @@ def parse_limit(text: str) -> int:
 @no_discover_option
 def router(
     settings: CliSettings,
+    /,
     group: str,
     listen: tuple[str, int],
-    protocol: str,
-    to: str,
-    max_lag: int,
-    spread_sessions: bool,
-    hold_timeout: int,
-    max_connections: int,
-    reuse_connections: bool,
-    listen_cert: Path | None,
-    listen_key: Path | None,
-    member_ca: Path | None,
-    auth_file: Path | None,
-    pgbouncer_config: Path | None,
     router_id: str | None,
     state: Path | None,
     no_discover: bool,
+    **options: Any,
 ) -> None:
     """Give a group a stable address that holds requests during a failover.
 
@@ -179,27 +172,13 @@ def router(
         group=group,
         host=host,
         port=port,
-        protocol=protocol,
         id=router_id or default_id(port),
         state=(state or default_state(group, host, port)).absolute(),
-        hold_timeout_ms=hold_timeout,
-        max_connections=max_connections,
-        auth_file=auth_file,
-        pgbouncer_config=pgbouncer_config,
-        to=to,
-        max_lag_ms=max_lag,
-        spread_sessions=spread_sessions,
-        reuse_connections=reuse_connections,
-        listen_cert=listen_cert,
-        listen_key=listen_key,
-        member_ca=member_ca,
+        **options,
     )
     for key, other, value in router_settings.conflicts():
         raise click.UsageError(f"--{key.replace('_', '-')} needs --{other} {value}.")
-    endpoints, config = resolve_endpoints(settings)
-    tls, token = resolve_credentials(settings, config)
-    # The file may be renewed while the router runs.
-    token_file = config.client.token_file if config and not settings.token else None
+    endpoints, tls, token = resolve_for_sdk(settings)
     logging.basicConfig(
         level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", handlers=[stderr]
     )
@@ -209,9 +188,7 @@ def router(
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
         directory = NodeDirectory.of(endpoints, not no_discover, settings.cluster)
-        nodes = Nodes(
-            group, endpoints, tls=tls, token=token_file or token or None, directory=directory
-        )
+        nodes = Nodes(group, endpoints, tls=tls, token=token, directory=directory)
         await run_router(router_settings, nodes, stop)
 
     try:

@@ -2,6 +2,7 @@
 
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -68,20 +69,7 @@ def service() -> None:
     " stay connected in a switchover. After each transaction, they lose SET, advisory locks,"
     " temporary tables, LISTEN and, on Debian 12, prepared statements.",
 )
-def add(
-    settings: CliSettings,
-    name: str,
-    command: tuple[str, ...],
-    database: str | None,
-    hosts: tuple[str, ...],
-    port: int | None,
-    http_check: str | None,
-    virtual_ip: str | None,
-    router: int | None,
-    read_router: int | None,
-    protocol: str | None,
-    pool_transactions: bool,
-) -> None:
+def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: Any) -> None:
     """Write the files of a service that runs on one host at a time.
 
     Run it in the directory from `coordctl init`. It adds a group and access rules to cluster.toml,
@@ -97,33 +85,22 @@ def add(
     from coord.deployment.new_service import add_service
     from coord.deployment.service_texts import APP_PASSWORD, NewService
 
-    new = NewService(
-        name=name,
-        command=command,
-        database=database or "",
-        port=port or 0,
-        http_check=http_check or "",
-        virtual_ip=virtual_ip or "",
-        router=router or 0,
-        read_router=read_router or 0,
-        protocol=protocol or "",
-        pool_transactions=pool_transactions,
-    )
+    new = NewService(name=name, **{key: value for key, value in options.items() if value})
     addresses, warnings = add_service(Path(), new, hosts)
     folder = new.paths.source
     login = {"user": new.application, "password_file": f"{folder}/{APP_PASSWORD}"}
     if settings.as_json:
         result = {"directory": folder, "hosts": list(addresses), "warnings": warnings}
-        settings.show_json(result | (login if database else {}))
+        settings.show_json(result | (login if new.database else {}))
         return
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
     click.echo(f"Added {name} on {', '.join(addresses)}. Its files are in {folder}/.")
-    for callers, listen in (("Callers", router), ("Callers that only read", read_router)):
+    for callers, listen in (("Callers", new.router), ("Callers that only read", new.read_router)):
         if listen:
             routers = ", ".join(join_address(address, listen) for address in addresses.values())
             click.echo(f"{callers} connect to any of {routers}.")
-    if database:
+    if new.database:
         click.echo(
             f"The application's user and database are called {login['user']}, and its password is "
             f"in {login['password_file']}."

@@ -56,6 +56,14 @@ def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> Cl
     )
 
 
+def resolve_for_sdk(settings: CliSettings) -> tuple[tuple[str, ...], Tls | None, str | Path | None]:
+    """Return endpoints, TLS files and token. A token's file may be renewed while a command runs."""
+    endpoints, config = resolve_endpoints(settings)
+    tls, token = resolve_credentials(settings, config)
+    token_file = config.client.token_file if config and not settings.token else None
+    return endpoints, tls, token_file or token or None
+
+
 def resolve_credentials(settings: CliSettings, config: Config | None) -> tuple[Tls | None, str]:
     """Return the TLS files and the token, from the options or else from the configuration."""
     found = find_credentials(
