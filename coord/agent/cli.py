@@ -47,7 +47,17 @@ SOCKET_HELP = (
 )
 
 
-@click.group(invoke_without_command=True)
+class _Commands(click.Group):
+    """Turns a subcommand's CoordError into a message and an exit code."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except CoordError as error:
+            sys.exit(_print_error(error))
+
+
+@click.group(cls=_Commands, invoke_without_command=True)
 @click.option(
     "--config",
     type=click.Path(path_type=Path),
@@ -182,10 +192,7 @@ def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
     from coord.tls.expiry import file_warnings
 
     path, command = invocation
-    try:
-        agent_config = load(path, command)
-    except ConfigError as error:
-        _exit_with_error(error)
+    agent_config = load(path, command)
     for warning in agent_config.warnings:
         echo(f"warning: {warning}")
     if tls := agent_config.tls:
@@ -199,7 +206,7 @@ def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
             else:
                 echo(f"warning: {member.name}: {finding.message}")
     if problems:
-        _exit_with_error(ConfigError("\n".join([f"{path} cannot be used yet:", *problems])))
+        raise ConfigError("\n".join([f"{path} cannot be used yet:", *problems]))
     names = ", ".join(entry.name for entry in agent_config.members)
     echo(f"{path} is valid: {names or 'witness only'}")
 
@@ -224,9 +231,9 @@ def status(
         state = asyncio.run(ask(_socket_path(invocation[0], socket), "status"))
         if member is not None:
             state = _member_status(state, member)
+    except (ConfigError, NotFound):
+        raise
     except CoordError as error:
-        if isinstance(error, ConfigError | NotFound):
-            _exit_with_error(error)
         state = {"role": "none", "trouble": error.message}
     members = state.get("members", [])
     if output == "json":
@@ -248,10 +255,7 @@ def reload(invocation: tuple[Path, tuple[str, ...]], socket: str | None) -> None
     The new agent runs the installed version of coord and reads the configuration again. If it
     cannot start, the old agent keeps running. Changed settings that need a restart are listed.
     """
-    try:
-        asyncio.run(_reload(_socket_path(invocation[0], socket)))
-    except CoordError as error:
-        _exit_with_error(error)
+    asyncio.run(_reload(_socket_path(invocation[0], socket)))
 
 
 async def _reload(socket: str) -> None:
@@ -332,9 +336,6 @@ def reinit(
             )  # The prompt may have taken a while.
         if files.entries(database.data):
             files.write(database.data / REINIT, DISCARD if discard else "", database)
-    except CoordError as error:
-        echo(f"coord-agent: {error.message}", err=True)
-        sys.exit(2 if isinstance(error, ConfigError | NotFound) else 1)
     except OSError as error:
         sys.exit(f"coord-agent: cannot write the request: {error}. Run this as the agent's user")
     try:
@@ -404,10 +405,6 @@ def _socket_path(config: Path, option: str | None) -> str:
             if (configured := socket_of(config)).exists():
                 return str(configured)
     return variable or str(socket_of(config))
-
-
-def _exit_with_error(error: CoordError) -> None:
-    sys.exit(_print_error(error))
 
 
 def _member_status(state: dict[str, Any], member: str) -> dict[str, Any]:

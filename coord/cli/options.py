@@ -102,6 +102,18 @@ class CliSettings:
         for line in chain(format_stale_notice(response), format_lines(response)):
             click.echo(line)
 
+    def show_change(self, response: "Message", change: "ChangeOptions", message: str) -> None:
+        """Like `show`, for a change whose result is one sentence."""
+        self.show(response, lambda _: change.format_result(message))
+
+    def show_result(self, data: dict[str, Any], lines: Iterable[str]) -> None:
+        """Like `show`, for a result that is not a node's response."""
+        if self.as_json:
+            self.show_json(data)
+        else:
+            for line in lines:
+                click.echo(line)
+
     def show_json(self, data: dict[str, Any]) -> None:
         import json
 

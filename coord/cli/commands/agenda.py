@@ -133,7 +133,5 @@ def cancel(settings: CliSettings, id: str, change: ChangeOptions) -> None:
 
 def cancel_operation(settings: CliSettings, id: str, change: ChangeOptions) -> None:
     request = admin_pb2.CancelAppointmentRequest(id=id, **change.fields)
-    settings.show(
-        connect(settings).call(request, admin_pb2.CancelAppointmentResponse),
-        lambda _: change.format_result(f"{id} is cancelled."),
-    )
+    response = connect(settings).call(request, admin_pb2.CancelAppointmentResponse)
+    settings.show_change(response, change, f"{id} is cancelled.")

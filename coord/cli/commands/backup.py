@@ -78,13 +78,9 @@ def save(
         taken = from_majority(connect(settings))
     header = write_backup(file, taken)
     warn_if_stale(header)
-    if settings.as_json:
-        settings.show_json({"file": str(file), **header})
-    else:
-        click.echo(
-            f"{file}: {format_size(len(taken.state))}, state at log index {taken.applied_index}"
-        )
-        click.echo(f"To inspect it: coordctl backup inspect {quote(str(file))}")
+    saved = f"{file}: {format_size(len(taken.state))}, state at log index {taken.applied_index}"
+    hint = f"To inspect it: coordctl backup inspect {quote(str(file))}"
+    settings.show_result({"file": str(file), **header}, [saved, hint])
 
 
 def warn(text: str) -> None:

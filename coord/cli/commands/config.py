@@ -44,11 +44,7 @@ def check(settings: CliSettings, file: Path | None) -> None:
         settings.show_json({"ok": False, "message": error.message, "findings": findings})
         click.get_current_context().exit(WRONG_USAGE)
     report = analyze_timing(loaded, loaded.groups)
-    if settings.as_json:
-        settings.show_json(report_to_json(loaded, report))
-        return
-    for line in format_report(file, loaded, report):
-        click.echo(line)
+    settings.show_result(report_to_json(loaded, report), format_report(file, loaded, report))
 
 
 config.add_command(diff)

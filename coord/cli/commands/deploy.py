@@ -70,11 +70,9 @@ def deploy(
     package, dependencies = build_package(), read_wheels(wheels) if wheels else {}
     if folder:
         export(hosts, package, dependencies, folder)
-        if settings.as_json:
-            settings.show_json({"folder": str(folder), "hosts": [host.name for host in hosts]})
-        else:
-            done = f"Wrote the files of {pluralize(len(hosts), 'host')} to {folder}."
-            click.echo(colorize(f"{done} They include private keys.", GOOD))
+        result = {"folder": str(folder), "hosts": [host.name for host in hosts]}
+        done = f"Wrote the files of {pluralize(len(hosts), 'host')} to {folder}."
+        settings.show_result(result, [colorize(f"{done} They include private keys.", GOOD)])
         return
     # $COORD_ENDPOINTS may be another cluster's.
     settings.config = deployment.config_path

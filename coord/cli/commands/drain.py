@@ -67,10 +67,8 @@ def undrain(settings: CliSettings, zone: str, region: str, change: ChangeOptions
     """
     target = describe_target(zone, region)
     request = admin_pb2.UndrainRequest(zone=zone, region=region, **change.fields)
-    settings.show(
-        connect(settings).call(request, admin_pb2.UndrainResponse),
-        lambda _: change.format_result(f"{target} may have primaries again."),
-    )
+    response = connect(settings).call(request, admin_pb2.UndrainResponse)
+    settings.show_change(response, change, f"{target} may have primaries again.")
 
 
 def describe_target(zone: str, region: str) -> str:

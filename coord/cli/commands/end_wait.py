@@ -31,7 +31,5 @@ def send_end_wait(
         )
         cluster.call(dry_run, admin_pb2.EndWaitResponse)
         confirm_stopped(who)
-    settings.show(
-        cluster.call(request, admin_pb2.EndWaitResponse),
-        lambda _: change.format_result(f"The wait for {who} has ended."),
-    )
+    response = cluster.call(request, admin_pb2.EndWaitResponse)
+    settings.show_change(response, change, f"The wait for {who} has ended.")

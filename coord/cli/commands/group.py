@@ -227,10 +227,8 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
     apply_options(request.spec, given)
     cluster = connect(settings)
     check_support(cluster, _spec_of(given))
-    settings.show(
-        cluster.call(request, admin_pb2.CreateGroupResponse),
-        lambda _: change.format_result(f"{group} is created; its first member will be primary."),
-    )
+    response = cluster.call(request, admin_pb2.CreateGroupResponse)
+    settings.show_change(response, change, f"{group} is created; its first member will be primary.")
 
 
 @group.command("set")
@@ -257,11 +255,9 @@ def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **giv
         name=group, spec=current.spec, generation=current.generation, **change.fields
     )
     apply_options(request.spec, given)
-    settings.show(
-        cluster.call(request, admin_pb2.UpdateGroupResponse),
-        lambda response: change.format_result(
-            f"{group} has new settings (generation {response.group.generation})."
-        ),
+    response = cluster.call(request, admin_pb2.UpdateGroupResponse)
+    settings.show_change(
+        response, change, f"{group} has new settings (generation {response.group.generation})."
     )
 
 
@@ -303,11 +299,8 @@ def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: Chan
         if now and not change.dry_run:
             with suppress(NotFound):  # It had no wait, and is gone.
                 cluster.call(end_wait, admin_pb2.EndWaitResponse)
-    settings.show(
-        response,
-        lambda _: change.format_result(
-            f"{group} will be deleted once its owners have released it."
-        ),
+    settings.show_change(
+        response, change, f"{group} will be deleted once its owners have released it."
     )
 
 

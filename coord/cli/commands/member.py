@@ -156,10 +156,8 @@ def undrain(settings: CliSettings, group: str, member: str, change: ChangeOption
       coordctl member undrain payments gateway-1
     """
     request = admin_pb2.UndrainRequest(group=group, member=member, **change.fields)
-    settings.show(
-        connect(settings).call(request, admin_pb2.UndrainResponse),
-        lambda _: change.format_result(f"{member} of {group} may own slots again."),
-    )
+    response = connect(settings).call(request, admin_pb2.UndrainResponse)
+    settings.show_change(response, change, f"{member} of {group} may own slots again.")
 
 
 @member.command()
@@ -177,7 +175,5 @@ def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions
       coordctl member remove payments gateway-1
     """
     request = admin_pb2.RemoveMemberRequest(group=group, member=member, **change.fields)
-    settings.show(
-        connect(settings).call(request, admin_pb2.RemoveMemberResponse),
-        lambda _: change.format_result(f"{member} is removed from {group}."),
-    )
+    response = connect(settings).call(request, admin_pb2.RemoveMemberResponse)
+    settings.show_change(response, change, f"{member} is removed from {group}.")

@@ -113,7 +113,7 @@ def add(
     response = connect(settings).call(request, admin_pb2.AddNodeResponse)
     role = "is an observer" if observer else "will vote once it has caught up"
     start = f"Start it with: {_start_command(name)}"
-    settings.show(response, lambda _: change.format_result(f"{name} was added and {role}. {start}"))
+    settings.show_change(response, change, f"{name} was added and {role}. {start}")
 
 
 @node.command()
@@ -130,7 +130,7 @@ def remove(settings: CliSettings, name: str, change: ChangeOptions) -> None:
     """
     request = admin_pb2.RemoveNodeRequest(name=name, **change.fields)
     response = connect(settings).call(request, admin_pb2.RemoveNodeResponse)
-    settings.show(response, lambda _: change.format_result(f"{name} was removed."))
+    settings.show_change(response, change, f"{name} was removed.")
 
 
 @node.command()
@@ -150,7 +150,7 @@ def replace(settings: CliSettings, /, name: str, change: ChangeOptions, **addres
     request = admin_pb2.AddNodeRequest(name=name, replace=True, **addresses, **change.fields)
     response = connect(settings).call(request, admin_pb2.AddNodeResponse)
     start = f"Start it with an empty directory: {_start_command(name)}"
-    settings.show(response, lambda _: change.format_result(f"{name} was replaced. {start}"))
+    settings.show_change(response, change, f"{name} was replaced. {start}")
 
 
 @node.command("transfer-leader")

@@ -33,10 +33,8 @@ def pause(
     if for_ms is not None:
         request.duration.CopyFrom(Duration(seconds=for_ms // 1000, nanos=for_ms % 1000 * 1_000_000))
         until = f"for {format_ms(for_ms)}"
-    settings.show(
-        connect(settings).call(request, admin_pb2.PauseResponse),
-        lambda _: change.format_result(f"{group} is paused {until}"),
-    )
+    response = connect(settings).call(request, admin_pb2.PauseResponse)
+    settings.show_change(response, change, f"{group} is paused {until}")
 
 
 @click.command(cls=Command)
@@ -50,7 +48,5 @@ def resume(settings: CliSettings, group: str, change: ChangeOptions) -> None:
       coordctl resume payments
     """
     request = admin_pb2.ResumeRequest(group=group, **change.fields)
-    settings.show(
-        connect(settings).call(request, admin_pb2.ResumeResponse),
-        lambda _: change.format_result(f"{group} is resumed."),
-    )
+    response = connect(settings).call(request, admin_pb2.ResumeResponse)
+    settings.show_change(response, change, f"{group} is resumed.")

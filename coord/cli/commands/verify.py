@@ -54,11 +54,7 @@ def verify(settings: CliSettings, wait_ms: int | None) -> None:
       coordctl verify --wait 1m          # between the nodes of a rolling upgrade
     """
     verification = poll_until_compared(connect(settings), wait_ms or 0)
-    if settings.as_json:
-        settings.show_json(verification.to_json())
-    else:
-        for line in verification.format_lines():
-            click.echo(line)
+    settings.show_result(verification.to_json(), verification.format_lines())
     click.get_current_context().exit(
         1 if verification.violations else 0 if verification.complete else 4
     )
