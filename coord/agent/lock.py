@@ -98,6 +98,7 @@ class LockedCommand:
         suffix = "-".join(name.split("-")[-2:])
         self._request = request
         self._clock = member_clock()
+        self._now = self._clock.member_ms
         self._guardian = OwnGuardian(f"coord-lock-{suffix}", request.environment)
         self._processes = GuardianClient(
             self._clock, self._guardian.connect, pauses=self._clock.pauses
@@ -312,6 +313,3 @@ class LockedCommand:
     def _finish(self, outcome: Outcome) -> None:
         if not self._outcome.done():
             self._outcome.set_result(outcome)
-
-    def _now(self) -> MemberMs:
-        return self._clock.member_ms()

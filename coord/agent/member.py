@@ -70,6 +70,7 @@ class ManagedMember:
         self._database = driver if isinstance(driver, DatabaseDriver) else None
         self._processes = processes
         self._clock = clock
+        self._now = clock.member_ms
         self._handoff = handoff
         inherited = self._inherited = AgentHandoff.from_json(handoff.state) if handoff else None
         if inherited and inherited.timeout_factor:
@@ -361,9 +362,6 @@ class ManagedMember:
                 log.log(logging.ERROR if is_error else logging.INFO, text)
             case _:
                 assert_never(action)
-
-    def _now(self) -> MemberMs:
-        return self._clock.member_ms()
 
     # ---- database drivers ----
 

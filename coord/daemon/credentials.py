@@ -9,7 +9,6 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +23,7 @@ from coord.server.rpc.transport import server_credentials
 from coord.server.serve import ApiServer
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
+from coord.system.events import wait_at_most
 from coord.web.app import HttpServer
 from coord.wire.certificates import node_warnings
 
@@ -167,9 +167,7 @@ class NodeCredentials:
         """Checks the certificate files until cancelled. Returns at once without TLS."""
         while self._tls is not None:
             self._warn_if_expiring(self._tls.identity)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_INTERVAL_S):
-                    await self._check_now.wait()
+            await wait_at_most(self._check_now, CHECK_INTERVAL_S)
             self._check_now.clear()
             await self.reload_certificates()
 

@@ -2,10 +2,10 @@
 
 import asyncio
 import logging
-from contextlib import suppress
 
 from coord.daemon.join_guard import JoinGuard
 from coord.node.coordinator import Coordinator
+from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.daemon")
 
@@ -26,6 +26,4 @@ async def wait_for_other_nodes(coordinator: Coordinator, guard: JoinGuard) -> No
                 extra={"missing": ", ".join(missing)},
             )
         coordinator.report_waiting(missing)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(POLL_S):
-                await guard.admitted.wait()
+        await wait_at_most(guard.admitted, POLL_S)

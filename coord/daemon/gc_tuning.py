@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from coord.system import trim_memory
+from coord.system.imports import without_collection
 
 
 def tune_gc() -> None:
@@ -25,10 +26,6 @@ def tune_gc() -> None:
 def gc_disabled() -> Iterator[None]:
     """Disables collection while the state is loaded, since all of its objects stay alive. Then
     returns the memory that only loading needed, about a third of the total, to the system."""
-    gc.disable()
-    try:
+    with without_collection():
         yield
-    finally:
-        gc.freeze()
-        gc.enable()
-        trim_memory()
+    trim_memory()

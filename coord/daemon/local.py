@@ -20,6 +20,7 @@ import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.errors import Unavailable
+from coord.net.sockets import bind
 from coord.system import SystemRandomSource
 
 __all__ = ["LOOPBACK", "LocalCluster", "Place", "spawn"]
@@ -284,12 +285,10 @@ def _common_leader(responses: Sequence[admin_pb2.GetStatusResponse], needed: int
 
 
 def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError:
-            return False
+    try:
+        bind(LOOPBACK, port, socket.SOCK_STREAM).close()
+    except OSError:
+        return False
     return True
 
 

@@ -1,13 +1,12 @@
 """Reads the TLS files of a gRPC router. HAProxy gets copies, so it never sees an unusable one."""
 
-import os
-import ssl
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 from coord.errors import ConfigError
 from coord.router.settings import RouterSettings
+from coord.tls.openssl import create_context
 
 LISTEN_FILE: Final = "listen.pem"
 CA_FILE: Final = "member-ca.pem"
@@ -38,11 +37,7 @@ def read_certificates(settings: RouterSettings) -> dict[str, bytes]:
 
 @lru_cache(maxsize=2)
 def _check(name: str, content: bytes) -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    with open(os.memfd_create(name), "wb", buffering=0) as file:
-        file.write(content)
-        path = f"/proc/self/fd/{file.fileno()}"
-        if name == CA_FILE:
-            context.load_verify_locations(path)
-        else:
-            context.load_cert_chain(path, password="")
+    if name == CA_FILE:
+        create_context(server=True, ca=content)
+    else:
+        create_context(server=True, cert=content, key=content)

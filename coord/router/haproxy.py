@@ -43,6 +43,7 @@ from coord.router.idle import count_idle, unanswered
 from coord.router.proxy import Server
 from coord.router.reset import reset_connections
 from coord.router.settings import RouterSettings
+from coord.system import monotonic_s
 from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.router")
@@ -395,7 +396,7 @@ class _Failures:
         return self._last_s - self._first_s >= UNREACHABLE_S
 
     def update(self, count: int) -> None:
-        now_s = _now_s()
+        now_s = monotonic_s()
         if now_s - self._last_s > UNREACHABLE_S:
             self._first_s = now_s
         if count > self._count:
@@ -404,16 +405,12 @@ class _Failures:
 
 async def _polls() -> AsyncIterator[float]:
     """Yields the time since the first poll. Pauses grow with it, and with the cost of a poll."""
-    first_s = _now_s()
+    first_s = monotonic_s()
     while True:
-        began_s = _now_s()
+        began_s = monotonic_s()
         yield began_s - first_s
         pause_s = min(POLL_MAX_S, POLL_S + (began_s - first_s) / 10)
-        await asyncio.sleep(max(pause_s, min(1, _now_s() - began_s)))
-
-
-def _now_s() -> float:
-    return asyncio.get_running_loop().time()
+        await asyncio.sleep(max(pause_s, min(1, monotonic_s() - began_s)))
 
 
 def _reset(child: Child, address: str) -> bool:

@@ -14,6 +14,7 @@ from coord.api.v1.types_pb2 import LoginRules, Member
 from coord.errors import CoordError, PermissionDenied
 from coord.router.nodes import Nodes
 from coord.router.settings import RouterSettings
+from coord.system import monotonic_s
 from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.router")
@@ -43,18 +44,18 @@ class Reports:
     def is_current(self, member: str) -> bool:
         """Whether a change of its rules would be reported."""
         examined = self.members.get(member, Member()).HasField("restart_pending")
-        return examined and member in self.rules and _now() < self._answered + GAP_S
+        return examined and member in self.rules and monotonic_s() < self._answered + GAP_S
 
     def is_awaited(self, member: str) -> bool:
         """Whether an agent is about to report."""
         listed = self.members.get(member)
-        if listed is None or _now() > self._answered + GAP_S:
+        if listed is None or monotonic_s() > self._answered + GAP_S:
             return False
         if listed.HasField("logins"):
             return not listed.logins.known
         # A new leader has only had a heartbeat without diagnostics.
         unheard = listed.HasField("replication") and not listed.settings
-        new = member not in self.rules and _now() < self._missing_since[member] + GAP_S
+        new = member not in self.rules and monotonic_s() < self._missing_since[member] + GAP_S
         return unheard and new
 
     async def refresh(self, nodes: Nodes, timeout_s: float | None) -> None:
@@ -69,9 +70,9 @@ class Reports:
             response = await nodes._call("ListMembers", request, discovery_pb2.ListMembersResponse)
         except CoordError as error:
             self.denied |= isinstance(error, PermissionDenied)
-            self._missing_since = dict.fromkeys(self._missing_since, _now())
+            self._missing_since = dict.fromkeys(self._missing_since, monotonic_s())
             return
-        now = self._answered = _now()
+        now = self._answered = monotonic_s()
         self.denied = False
         self.members = {one.id: one for one in response.members if one.role}
         reporting = {id: one.logins for id, one in self.members.items() if one.HasField("logins")}
@@ -88,7 +89,3 @@ class Reports:
                 await asyncio.to_thread(write_atomically, self._file, text.encode(), mode=0o600)
             except OSError as error:
                 log.warning("cannot save the members' login rules: %s", error)
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()

@@ -37,6 +37,7 @@ from coord.router.pgbouncer_config import (
 from coord.router.pgbouncer_users import UsersFile
 from coord.router.proxy import Server
 from coord.router.settings import MAX_CONNECTIONS, RouterSettings
+from coord.system.events import wait_at_most
 from coord.system.files import write_atomically
 
 try:
@@ -317,8 +318,7 @@ class PgBouncer:
                 else:
                     await self._wait_for_server(address)
             # The server can also begin to hang after the probe.
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._login_began.wait(), 2 * LOGIN_DELAY_MS / 1000)
+            await wait_at_most(self._login_began, 2 * LOGIN_DELAY_MS / 1000)
             if not self._holding and await self._is_logging_in():
                 self._login_began.set()
 

@@ -30,11 +30,11 @@ DRAIN_SHARE: Final = 0.9
 """The part of an older node's drain timeout that requests get. The rest is for ending them."""
 
 
-async def first_of(*work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
+async def first_of(*work: Coroutine[Any, Any, object]) -> None:
     """Runs until one has ended, and cancels the others. Raises the error of any that failed."""
     tasks = [asyncio.create_task(one) for one in work]
     try:
-        await asyncio.wait(tasks, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()

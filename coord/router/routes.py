@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
@@ -13,6 +13,7 @@ from coord.router.logins import Admission
 from coord.router.proxy import Proxy, Server
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets
+from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.router")
 
@@ -106,9 +107,7 @@ class Routes:
         """Raises an error if the proxy fails, or does not do what it was told."""
         failed_before, warnings = False, list[str]()
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_S):
-                    await self._failed.wait()
+            await wait_at_most(self._failed, CHECK_S)
             if self._failure:
                 raise self._failure
             async with self._order() as proxy:

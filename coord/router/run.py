@@ -20,6 +20,7 @@ from coord.router.pgbouncer_config import Configuration
 from coord.router.proxy import Proxy
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
+from coord.system.events import wait_at_most
 from coord.system.service_manager import ServiceManager
 
 log = logging.getLogger("coord.router")
@@ -58,7 +59,7 @@ async def run_router(
 async def _until_stopped(router: Router, stop: asyncio.Event) -> None:
     """A move may be under way, as when the primary's agent stops together with its router."""
     await stop.wait()
-    await first_of(router.sending.wait(), timeout_s=STOP_HOLD_S)
+    await wait_at_most(router.sending, STOP_HOLD_S)
 
 
 class _Proxies:

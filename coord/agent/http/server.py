@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
@@ -15,6 +14,7 @@ from coord.limits.scheduler import LoopShare
 from coord.limits.tcp_port import BoundedPort, open_port
 from coord.net.addresses import is_loopback, join_address
 from coord.system import SystemClock
+from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.agent")
 
@@ -84,9 +84,7 @@ class HttpServer:
                 return listener
 
     async def _handle(self, request: web.BaseRequest) -> web.Response:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(RESUME_S):
-                await self._member.resumed.wait()
+        await wait_at_most(self._member.resumed, RESUME_S)
         response = self._respond(request)
         response.headers["Cache-Control"] = "no-store"
         response.force_close()

@@ -7,7 +7,6 @@ import math
 import shlex
 from collections import Counter
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -22,6 +21,7 @@ from coord.agent.virtual_ip.interface import Interface
 from coord.agent.virtual_ip.plan import AddressPlan, Command, moves_address, undoing
 from coord.errors import Unavailable
 from coord.interfaces import Clock
+from coord.system.events import wait_at_most
 from coord.system.fatal_errors import mark_essential
 
 log = logging.getLogger("coord.agent")
@@ -106,9 +106,7 @@ class AddressKeeper:
             self._apply(supervisor.addresses_checked(self._now(), grant, fault))
             # Each round starts processes, and extends the addresses by about a lease.
             interval_s = max(INTERVAL_S, min(scaled(INTERVAL_S), supervisor.lease_ms / 3000))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(interval_s):
-                    await self._changed.wait()
+            await wait_at_most(self._changed, interval_s)
 
     async def _reconcile(self, grant: Grant | None) -> str:
         """Returns why the host cannot serve at an address. Raises Unavailable if a change fails."""

@@ -165,16 +165,10 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         and transition.successor_state != SuccessorState.STARTING
         and transition.cause != "vacant"
     ]
-    outages = sorted(
-        milliseconds(transition.total) for transition in completed if transition.cause in OUTAGES
-    )
-    planned = sorted(
-        milliseconds(transition.total)
-        for transition in completed
-        if transition.cause not in OUTAGES
-    )
-    for delays, kind in ((outages, "failover"), (planned, "planned change")):
-        if delays:
+    outages = [transition for transition in completed if transition.cause in OUTAGES]
+    planned = [transition for transition in completed if transition.cause not in OUTAGES]
+    for some, kind in ((outages, "failover"), (planned, "planned change")):
+        if delays := sorted(milliseconds(transition.total) for transition in some):
             parts = [
                 f"{name} {percentile(delays, percent):.0f} ms" for name, percent in PERCENTILES
             ]
@@ -182,9 +176,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
     if objective_ms and outages:
         met = sum(
             milliseconds(transition.total) <= objective_ms
-            for transition in completed
-            if transition.cause in OUTAGES
-            and transition.successor_state != SuccessorState.NEVER_SERVED
+            for transition in outages
+            if transition.successor_state != SuccessorState.NEVER_SERVED
         )
         summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
         yield colorize(summary, GOOD if met == len(outages) else BAD)

@@ -1,7 +1,6 @@
 """`coordctl pause` and `resume`: suspend and resume a group's automatic transitions."""
 
 import click
-from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
@@ -31,7 +30,7 @@ def pause(
     request = admin_pb2.PauseRequest(group=group, reason=reason, **change.fields)
     until = "until you resume it: coordctl resume " + group
     if for_ms is not None:
-        request.duration.CopyFrom(Duration(seconds=for_ms // 1000, nanos=for_ms % 1000 * 1_000_000))
+        request.duration.FromMilliseconds(for_ms)
         until = f"for {format_ms(for_ms)}"
     response = connect(settings).call(request, admin_pb2.PauseResponse)
     settings.show_change(response, change, f"{group} is paused {until}")
