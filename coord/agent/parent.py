@@ -50,6 +50,7 @@ from coord.agent.process.linux import (
     log,
     open_signal_pipe,
     read_signals,
+    reap_children,
     receive,
     reset_signals,
     set_process_name,
@@ -91,8 +92,8 @@ class GuardianProcess:
 
     pid: int
     socket: socket.socket
-    armed: tuple[tuple[int, int], int] | None = None
-    """The kill deadline and its margin in ms, as last reported by the guardian."""
+    armed: KillDeadline | None = None
+    """As last reported by the guardian."""
     backstop: KillDeadline | None = None
     killed: bool = False
 
@@ -255,15 +256,13 @@ class Parent:
             else:
                 self._stop_spare()
             return bool(message)
-        for process in self._guardians.values():
+        for name, process in self._guardians.items():
             if not process.killed and process.socket.fileno() == ready:
                 packet, _ = receive(process.socket)
                 update = json.loads(packet) if packet else None
                 if packet and not isinstance(update, dict):
-                    process.armed = update and ((update[0][0], update[0][1]), update[1])
-                    process.backstop = process.armed and KillDeadline(*process.armed).backstop(
-                        steady_ns()
-                    )
+                    process.armed = update and KillDeadline(tuple(update[0]), update[1])
+                    process.backstop = process.armed and process.armed.backstop(steady_ns())
                     return True
                 self._poll.unregister(ready)
                 process.socket.close()
@@ -271,9 +270,7 @@ class Parent:
                     process.killed = True
                 else:
                     self._exit_reports += [update[guardian.DONE]] if update[guardian.DONE] else []
-                    self._guardians = {
-                        k: other for k, other in self._guardians.items() if other is not process
-                    }
+                    del self._guardians[name]
                 return False
         return False
 
@@ -312,7 +309,7 @@ class Parent:
                 continue
             if process.backstop.passed(now):
                 event = "missed its deadline and was killed with its program"
-            elif self._watchdog.must_kill(*process.armed):
+            elif self._watchdog.must_kill(process.armed):
                 event = "was killed with its program, or the watchdog might have reset this host"
             else:
                 continue
@@ -347,10 +344,8 @@ class Parent:
             except OSError as error:
                 log(f"cannot start a guardian for {name}: {error.strerror}")
         armed = [process.armed for process in self._guardians.values() if process.armed]
-        kill_at, margin_ms = min(
-            armed, key=lambda other: other[0][0] + other[1] * 10**6, default=(None, 0)
-        )
-        self._watchdog.feed(kill_at, margin_ms, armed=kill_at is not None)
+        first = min(armed, key=lambda one: one.at[0] + one.margin_ms * 10**6, default=None)
+        self._watchdog.feed(first)
 
     def _send_exit_report(self, exit_report: dict[str, Any]) -> None:
         """Sends the exit report through the agent, which is faster, or through a subprocess if no
@@ -440,17 +435,11 @@ class Parent:
             raise
 
     def _reap(self) -> None:
-        while True:
-            try:
-                pid, status = os.waitpid(-1, os.WNOHANG)
-            except ChildProcessError:
-                return
-            if pid == 0:
-                return
+        for pid, code in reap_children():
             self._reporters.discard(pid)
             for agent in (self._agent, self._next):
                 if agent is not None and agent.pid == pid:
-                    self._handle_agent_exit(agent, os.waitstatus_to_exitcode(status))
+                    self._handle_agent_exit(agent, code)
 
     def _poll_timeout_ms(self) -> int | None:
         if any(process.killed for process in self._guardians.values()):

@@ -58,7 +58,7 @@ from typing import Any, NoReturn
 
 from coord.agent.process import procfs, stop_order
 from coord.agent.process.cgroup import Cgroup
-from coord.agent.process.deadline import KillDeadline, Reading
+from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.jobs import Jobs
 from coord.agent.process.linux import (
     become_subreaper,
@@ -68,12 +68,12 @@ from coord.agent.process.linux import (
     log,
     open_signal_pipe,
     read_signals,
+    reap_children,
     receive,
     reset_signals,
     set_process_name,
     signal_group,
 )
-from coord.core.pauses import HostOffset
 from coord.system import steady_ns
 from coord.system.host_clock import read_host_clock
 from coord.system.logqueue import Output, stderr, stdout
@@ -214,13 +214,14 @@ class Guardian:
             self._agent.close()
             self._agent, self._received = None, b""
 
-    # ---- jobs.Host ----
+    # ---- jobs.JobHost ----
 
-    def now(self) -> Reading:
-        return steady_ns()
-
-    def read_host_clock(self, name: str, since_ns: int) -> HostOffset | None:
-        return read_host_clock(name, since_ns)
+    now = staticmethod(steady_ns)
+    read_host_clock = staticmethod(read_host_clock)
+    signal_group = staticmethod(signal_group)
+    orphans = staticmethod(procfs.orphans)
+    adopted_groups = staticmethod(procfs.child_groups)
+    log = staticmethod(log)
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         if pid := fork():
@@ -243,9 +244,6 @@ class Guardian:
         finally:
             os._exit(NOT_RUN)
 
-    def signal_group(self, pid: int, number: int) -> None:
-        signal_group(pid, number)
-
     def kill(self, pid: int, number: int = signal.SIGKILL) -> None:
         with suppress(OSError):
             os.kill(pid, number)
@@ -254,17 +252,7 @@ class Guardian:
         self._cgroup.kill()
 
     def reap(self) -> dict[int, str]:
-        exited = {}
-        with suppress(ChildProcessError):
-            while (child := os.waitpid(-1, os.WNOHANG))[0]:
-                exited[child[0]] = describe_exit(os.waitstatus_to_exitcode(child[1]))
-        return exited
-
-    def orphans(self, running: Container[int]) -> list[int] | None:
-        return procfs.orphans(running)
-
-    def adopted_groups(self, running: Container[int]) -> list[int]:
-        return procfs.child_groups(running)
+        return {pid: describe_exit(code) for pid, code in reap_children()}
 
     def next_to_stop(
         self, hooks: Container[int], signalled: Container[int], number: int
@@ -286,9 +274,6 @@ class Guardian:
             with suppress(OSError):
                 self._parent.send(packet, socket.MSG_DONTWAIT)
                 self._unsent = False
-
-    def log(self, text: str) -> None:
-        log(text)
 
 
 def main(options: str) -> NoReturn:

@@ -4,6 +4,7 @@ import ctypes
 import os
 import signal
 import socket
+from collections.abc import Iterator
 from contextlib import suppress
 
 from coord.agent.process.procfs import children_file
@@ -93,6 +94,13 @@ def receive(channel: socket.socket, max_fds: int = 1) -> tuple[bytes, list[int]]
         except OSError:
             break
     return b"", []
+
+
+def reap_children() -> Iterator[tuple[int, int]]:
+    """Yields the pid of each child that has exited, and its exit code or negated signal number."""
+    with suppress(ChildProcessError):
+        while (child := os.waitpid(-1, os.WNOHANG))[0]:
+            yield child[0], os.waitstatus_to_exitcode(child[1])
 
 
 def unreaped(pid: int) -> bool:

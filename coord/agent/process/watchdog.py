@@ -9,6 +9,7 @@ host is reset instead.
 import sys
 from contextlib import suppress
 
+from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.linux import log
 from coord.agent.process.watchdog_driver import Driver, Timer, runs_unstoppably
 from coord.system import steady_ns
@@ -51,16 +52,16 @@ class WatchdogDevice:
         self._required = required
         return self
 
-    def feed(self, kill_at: tuple[int, int] | None, margin_ms: int, *, armed: bool) -> None:
-        """Writes to the device if a reset would still come before the lease expires, which is
-        `margin_ms` after the kill deadline `kill_at`."""
-        if not armed or kill_at is None:
+    def feed(self, deadline: KillDeadline | None) -> None:
+        """Writes to the device if a reset would still come before the lease expires. Without a
+        deadline, no process works under a lease."""
+        if deadline is None:
             self._disarm()
             self._timer, self._failed = None, False
         elif self._device and not self._failed:
-            self._interval_ms = min(max(INTERVAL_MIN_MS, margin_ms // 3), INTERVAL_MAX_MS)
+            self._interval_ms = min(max(INTERVAL_MIN_MS, deadline.margin_ms // 3), INTERVAL_MAX_MS)
             try:
-                self._protect(kill_at, margin_ms)
+                self._protect(deadline)
             except OSError as error:
                 self._failed = True
                 self._give_up(str(error))
@@ -68,20 +69,20 @@ class WatchdogDevice:
             with suppress(OSError):
                 driver.feed()
 
-    def must_kill(self, kill_at: tuple[int, int], margin_ms: int) -> bool:
+    def must_kill(self, deadline: KillDeadline) -> bool:
         """Whether a program has to be killed before its deadline, or the host may be reset."""
         if self._armed is None or self._timer is None or self._timer.exact:
             return False
-        fits = _fits(self._timer, margin_ms)
-        return fits and _left_ms(kill_at, margin_ms) <= _early_kill_ms(self._timer)
+        fits = _fits(self._timer, deadline)
+        return fits and _left_ms(deadline) <= _early_kill_ms(self._timer)
 
     def timeout_ms(self) -> list[int]:
         """The time until the next write is due; empty while disarmed."""
         return [self._interval_ms] if self._armed or self._idle else []
 
-    def _protect(self, kill_at: tuple[int, int], margin_ms: int) -> None:
+    def _protect(self, deadline: KillDeadline) -> None:
         def in_time(timer: Timer) -> bool:
-            return _fits(timer, margin_ms) and _left_ms(kill_at, margin_ms) >= timer.latest_ms
+            return _fits(timer, deadline) and _left_ms(deadline) >= timer.latest_ms
 
         if self._armed is None:
             if self._timer is not None and not in_time(self._timer):
@@ -91,10 +92,10 @@ class WatchdogDevice:
         assert self._timer is not None
         if in_time(self._timer):
             self._write(self._armed, self._timer)
-        elif self._fed_ns is None or not _fits(self._timer, margin_ms):
+        elif self._fed_ns is None or not _fits(self._timer, deadline):
             self._give_up(
                 f"it takes up to {self._timer.latest_ms} ms to act, too long for a lease with "
-                f"{_left_ms(kill_at, margin_ms)} ms left; set the group's lease to at least "
+                f"{_left_ms(deadline)} ms left; set the group's lease to at least "
                 f"{-(-self._timer.latest_ms // (DUE_MARGINS * 100))}s, or use softdog"
             )
 
@@ -126,10 +127,9 @@ class WatchdogDevice:
         )
 
 
-def _left_ms(kill_at: tuple[int, int], margin_ms: int) -> int:
+def _left_ms(deadline: KillDeadline) -> int:
     """Until the lease expires."""
-    left_ns = min(at - now for at, now in zip(kill_at, steady_ns(), strict=True))
-    return left_ns // 1_000_000 + margin_ms
+    return deadline.left_ms(steady_ns()) + deadline.margin_ms
 
 
 def _early_kill_ms(timer: Timer) -> int:
@@ -137,7 +137,7 @@ def _early_kill_ms(timer: Timer) -> int:
     return 0 if timer.exact else timer.latest_ms - timer.earliest_ms + KILL_LEAD_MS
 
 
-def _fits(timer: Timer, margin_ms: int) -> bool:
+def _fits(timer: Timer, deadline: KillDeadline) -> bool:
     """Whether the lease is long enough that a healthy member is neither reset nor killed."""
-    fed = timer.latest_ms <= RENEWED_MARGINS * margin_ms
-    return fed and _early_kill_ms(timer) <= DUE_MARGINS * margin_ms
+    fed = timer.latest_ms <= RENEWED_MARGINS * deadline.margin_ms
+    return fed and _early_kill_ms(timer) <= DUE_MARGINS * deadline.margin_ms

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from coord.agent.process import watchdog
+from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.watchdog import WatchdogDevice
 from coord.daemon.local import spawn
 from tools.polling import eventually
@@ -36,15 +37,15 @@ def kill_at(lease_left_ms: int) -> tuple[int, int]:
 def test_it_is_fed_only_while_a_reset_would_precede_the_end_of_the_lease(device: Path) -> None:
     feeder = WatchdogDevice(str(device))
     for lease_left_ms in (3000, 1101, 1099, 1000, 500):
-        feeder.feed(kill_at(lease_left_ms), MARGIN_MS, armed=True)
+        feeder.feed(KillDeadline(kill_at(lease_left_ms), MARGIN_MS))
     assert device.read_bytes() == b"\0\0"
     assert feeder.timeout_ms() == [100]
 
 
 def test_it_is_disarmed_when_no_process_works_under_a_lease(device: Path) -> None:
     feeder = WatchdogDevice(str(device))
-    feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
-    feeder.feed(None, 0, armed=False)
+    feeder.feed(KillDeadline(kill_at(3000), MARGIN_MS))
+    feeder.feed(None)
     assert device.read_bytes() == b"\0V"
     assert feeder.timeout_ms() == []
 
@@ -52,10 +53,10 @@ def test_it_is_disarmed_when_no_process_works_under_a_lease(device: Path) -> Non
 def test_a_device_that_is_too_slow_is_not_used_and_is_fatal_if_required(
     device: Path,
 ) -> None:
-    WatchdogDevice(str(device)).feed(kill_at(900), MARGIN_MS, armed=True)
+    WatchdogDevice(str(device)).feed(KillDeadline(kill_at(900), MARGIN_MS))
     assert device.read_bytes() == b"V"
     with pytest.raises(SystemExit):
-        WatchdogDevice(str(device), required=True).feed(kill_at(900), MARGIN_MS, armed=True)
+        WatchdogDevice(str(device), required=True).feed(KillDeadline(kill_at(900), MARGIN_MS))
 
 
 WITH_A_FAKE_DEVICE = """
@@ -111,14 +112,14 @@ async def test_a_missing_required_device_prevents_the_start(agent_group: Any) ->
 
 def test_a_new_agent_does_not_disarm_it(device):
     feeder = WatchdogDevice(str(device))
-    feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
-    feeder.reconfigured(str(device), required=False).feed(kill_at(500), MARGIN_MS, armed=True)
+    feeder.feed(KillDeadline(kill_at(3000), MARGIN_MS))
+    feeder.reconfigured(str(device), required=False).feed(KillDeadline(kill_at(500), MARGIN_MS))
     assert device.read_bytes() == b"\0"
 
 
 @pytest.mark.parametrize("lease_ms", [15_000, 30_000, 60_000])
 def test_a_long_lease_does_not_delay_writes_until_the_device_times_out(device, lease_ms):
     feeder = WatchdogDevice(str(device))
-    feeder.feed(kill_at(lease_ms), lease_ms // 10, armed=True)
+    feeder.feed(KillDeadline(kill_at(lease_ms), lease_ms // 10))
     [interval_ms] = feeder.timeout_ms()
     assert interval_ms <= 250

@@ -8,6 +8,7 @@ import struct
 import pytest
 
 from coord.agent.process import watchdog, watchdog_driver
+from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.watchdog import WatchdogDevice
 
 LEASE_MS = 12_000
@@ -95,22 +96,22 @@ def hardware(tmp_path, monkeypatch):
 
 
 def deadline(end_ms, lease_ms=LEASE_MS):
-    return ((end_ms - lease_ms // 10) * 1_000_000,) * 2, lease_ms // 10
+    return KillDeadline(((end_ms - lease_ms // 10) * 1_000_000,) * 2, lease_ms // 10)
 
 
 def serve(hardware, feeder, lease_ms=LEASE_MS):
     """Three leases as a healthy primary. Returns the end of the last."""
     for passed_ms in range(0, 3 * lease_ms, STEP_MS):
         end_ms = hardware.now_ms - passed_ms % (lease_ms // 3) + lease_ms
-        assert not feeder.must_kill(*deadline(end_ms, lease_ms))
-        feeder.feed(*deadline(end_ms, lease_ms), armed=True)
+        assert not feeder.must_kill(deadline(end_ms, lease_ms))
+        feeder.feed(deadline(end_ms, lease_ms))
         hardware.tick()
     return end_ms
 
 
 def stand_by(hardware, feeder, duration_ms=60_000):
     for _ in range(0, duration_ms, STEP_MS):
-        feeder.feed(None, 0, armed=False)
+        feeder.feed(None)
         assert hardware.fed_ms is None or feeder.timeout_ms()
         hardware.tick()
 
@@ -123,7 +124,7 @@ def test_a_program_that_cannot_be_killed_ends_by_a_reset_within_its_lease(hardwa
     stand_by(hardware, feeder)
     end_ms = serve(hardware, feeder)
     for hardware.now_ms in range(hardware.now_ms, end_ms, STEP_MS):  # noqa: B020
-        feeder.feed(*deadline(end_ms), armed=True)
+        feeder.feed(deadline(end_ms))
     assert hardware.fed_ms + hardware.timeout_s * (2000 if kind == "iTCO" else 1000) < end_ms
 
 
@@ -132,8 +133,8 @@ def test_a_program_that_loses_its_lease_is_killed_before_any_reset(hardware, kin
     vars(hardware).update(KINDS[kind])
     feeder = WatchdogDevice(hardware.path, required=True)
     end_ms = serve(hardware, feeder)
-    while hardware.now_ms < end_ms - LEASE_MS // 10 and not feeder.must_kill(*deadline(end_ms)):
-        feeder.feed(*deadline(end_ms), armed=True)
+    while hardware.now_ms < end_ms - LEASE_MS // 10 and not feeder.must_kill(deadline(end_ms)):
+        feeder.feed(deadline(end_ms))
         hardware.tick()
     stand_by(hardware, feeder)
 
@@ -151,7 +152,7 @@ def test_a_program_that_loses_its_lease_is_killed_before_any_reset(hardware, kin
 def test_a_required_device_that_cannot_protect_is_refused_and_disarmed(hardware, traits):
     vars(hardware).update(traits)
     with pytest.raises(SystemExit):
-        WatchdogDevice(hardware.path, required=True).feed(*deadline(LEASE_MS), armed=True)
+        WatchdogDevice(hardware.path, required=True).feed(deadline(LEASE_MS))
     assert hardware.fed_ms is None
 
 
