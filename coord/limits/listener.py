@@ -49,10 +49,6 @@ class Listener:
         self.tls = tls
         """May be replaced; applies to connections accepted afterwards."""
         self.port: int = sock.getsockname()[1]
-        self.evicted = 0
-        """Unused connections that were closed to make room."""
-        self.refused = 0
-        """New connections that were closed because all others were in use."""
         self._socket = sock
         self._factory = factory
         self._limit = limit
@@ -67,10 +63,6 @@ class Listener:
         self._empty = asyncio.Event()
         sock.setblocking(False)
         self._loop.add_reader(sock.fileno(), self._accept)
-
-    @property
-    def open_connections(self) -> int:
-        return len(self._connections)
 
     def stop_accepting(self) -> None:
         """Close the listening socket and leave the connections open."""
@@ -95,7 +87,6 @@ class Listener:
             self._pause(wait_s)
             return
         if len(self._connections) >= self._limit and self._unused:
-            self.evicted += 1
             next(iter(self._unused)).abort()
             self._pause()  # Until its descriptor is closed.
             return
@@ -108,7 +99,6 @@ class Listener:
                 self._pause()
                 return
             if len(self._connections) >= self._limit:
-                self.refused += 1
                 sock.close()
                 return
             connection = AcceptedConnection(self, sock)

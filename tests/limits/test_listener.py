@@ -76,7 +76,7 @@ def test_idle_connections_are_evicted_and_those_in_use_are_not(run, tls):
         before = descriptors()
         idle = [socket.create_connection(("127.0.0.1", listener.port)) for _ in range(100)]
         async with asyncio.timeout(20):
-            while listener.evicted < 97:
+            while not readable(idle[96]):
                 assert descriptors() <= before + len(idle) + 3
                 await asyncio.sleep(0)
         last = await connect(listener, tls[1])
@@ -84,7 +84,7 @@ def test_idle_connections_are_evicted_and_those_in_use_are_not(run, tls):
         assert await echoes(first)
         assert idle[0].recv(1) == b""
         await listener.close()
-        assert listener.open_connections == 0
+        assert not listener._connections
         for client in (first[1], last[1], *idle):
             client.close()
 
@@ -98,7 +98,6 @@ def test_a_new_connection_is_refused_only_while_all_are_in_use(run, tls):
         assert await echoes(first)
         refused = await connect(listener)
         assert await read_until_closed(refused[0]) == b""
-        assert listener.refused == 1
         assert await echoes(first, b"done")
         second = await connect(listener, tls[1])
         assert await echoes(second)
@@ -119,7 +118,7 @@ def test_a_failed_handshake_releases_its_descriptor(run, certificates, sent):
             with socket.create_connection(("127.0.0.1", listener.port)) as client:
                 client.sendall(sent)
                 await until(lambda: readable(client))
-            await until(lambda: listener.open_connections == 0)
+            await until(lambda: not listener._connections)
             counts.add(descriptors())
         assert len(counts) == 1
         await listener.close()
