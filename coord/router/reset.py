@@ -33,12 +33,10 @@ def reset_connections(pid: int, address: str) -> None:
     ip, port = split_address(address)
     peer = port.to_bytes(2) + ip_address(ip).packed
     with ExitStack() as stack:
-        process = os.pidfd_open(pid)
-        stack.callback(os.close, process)
         # If the proxy closed a socket of which this process has a copy, epoll would go on reporting
         # its events, under a number that may belong to another connection by then.
-        signal.pidfd_send_signal(process, signal.SIGSTOP)
-        stack.callback(signal.pidfd_send_signal, process, signal.SIGCONT)
+        os.kill(pid, signal.SIGSTOP)
+        stack.callback(os.kill, pid, signal.SIGCONT)
         for _ in range(STOP_POLLS):
             if os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT):
                 break

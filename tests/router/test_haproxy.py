@@ -98,6 +98,8 @@ async def test_a_lost_host_fails_only_the_request_that_it_had(start, port, servi
 async def test_a_request_that_was_once_held_is_ended_like_any_other(
     start, port, services, protocol, may_reset, monkeypatch
 ):
+    for name in ("os.pidfd_open", "signal.pidfd_send_signal"):  # Some builds of Python lack them.
+        monkeypatch.delattr(name, raising=False)
     if not may_reset:
         monkeypatch.setattr("coord.system.descriptors.SYS_PIDFD_GETFD", -1)
     proxy, service = await start(protocol=protocol), services[0]

@@ -1,6 +1,5 @@
 """Process inspection through /proc and pidfds. An error means "unknown", never "gone"."""
 
-import ctypes
 import errno
 import os
 import select
@@ -10,8 +9,7 @@ from contextlib import suppress
 from functools import cache
 
 from coord.system import process_start_time
-
-SYS_PIDFD_OPEN = 434
+from coord.system.descriptors import pidfd_open
 
 
 def open_process(pid: int, start_time: int) -> int:
@@ -20,7 +18,7 @@ def open_process(pid: int, start_time: int) -> int:
     `start_time` is as from `system.process_start_time`. Raises ProcessLookupError if that process
     is certainly gone, and another OSError if that is unknown.
     """
-    pidfd = _pidfd_open(pid)
+    pidfd = pidfd_open(pid)
     try:
         _check_namespace()
         # Read after opening, so that it describes the process that the pidfd refers to.
@@ -163,13 +161,3 @@ def _exited(pidfd: int) -> bool:
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
     return bool(poll.poll(0))
-
-
-def _pidfd_open(pid: int) -> int:
-    if hasattr(os, "pidfd_open"):
-        return os.pidfd_open(pid)
-    # Python lacks it when built against old kernel headers.
-    pidfd: int = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
-    if pidfd < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return pidfd

@@ -141,7 +141,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
         patches.replace(registry, "read", _read_registry)
         patches.replace(registry, "write", _write_registry)
-        patches.replace(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
+        patches.replace(procfs, "pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
         patches.replace(
             procfs, "process_start_time", lambda pid: current().kernel.start_time_of(pid)
         )
