@@ -47,8 +47,8 @@ class HttpServer:
         self._address = address
         self._member = member
         self._clock = SystemClock()
-        self._guards = HttpGuards(LoopShare(self._clock, PARSING_SHARE), log)
-        self._http = web.Server(self._handle, **self._guards.server_options())
+        guards = HttpGuards(LoopShare(self._clock, PARSING_SHARE), log)
+        self._factory = guards.factory(web.Server(self._handle, **guards.server_options()))
         self.state = ""
         """For `coord-agent status`."""
 
@@ -66,11 +66,7 @@ class HttpServer:
         while True:
             try:
                 listener = await open_port(
-                    host,
-                    port,
-                    self._guards.factory(self._http),
-                    clock=self._clock,
-                    limit=CONNECTIONS_MAX,
+                    host, port, self._factory, clock=self._clock, limit=CONNECTIONS_MAX
                 )
             except OSError as error:
                 state = f"cannot listen on {host}:{port}: {error}"

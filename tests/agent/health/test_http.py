@@ -5,6 +5,7 @@ import sys
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -13,6 +14,7 @@ from coord import Replication, SyncMode
 from coord import ReplicationState as State
 from coord.agent.config.load import load
 from coord.agent.health.condition import MemberCondition
+from coord.agent.http import server
 from coord.agent.http.routes import passes
 from coord.agent.http.server import CONNECTIONS_MAX
 from coord.client.witness import ask
@@ -105,6 +107,25 @@ async def status(port, path, method="GET"):
     with suppress(aiohttp.ClientError):
         async with aiohttp.request(method, f"http://127.0.0.1:{port}{path}") as response:
             return response.status
+
+
+async def test_the_endpoint_answers_after_any_number_of_attempts_to_listen(ports, monkeypatch):
+    failures, open_port = [OSError("in use")] * sys.getrecursionlimit(), server.open_port
+
+    async def open_in_the_end(*arguments, **options):
+        if failures:
+            raise failures.pop()
+        return await open_port(*arguments, **options)
+
+    monkeypatch.setattr(server, "open_port", open_in_the_end)
+    monkeypatch.setattr(server, "BIND_RETRY_S", 0)
+    member = SimpleNamespace(resumed=asyncio.Event(), condition=standby)
+    member.resumed.set()
+    listener = await server.HttpServer(("127.0.0.1", ports[0]), member)._listen()
+    try:
+        assert await asyncio.wait_for(status(ports[0], "/replica"), 20) == 200
+    finally:
+        await listener.close()
 
 
 @pytest.mark.needs("haproxy")
