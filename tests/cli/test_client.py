@@ -129,6 +129,14 @@ def test_hung_node_is_skipped(coordctl, node, second_node) -> None:
         hung.set()
 
 
+@pytest.mark.parametrize(("user", "sent"), [("", "54321@"), ("jörg", "j\\xf6rg@")])
+def test_a_user_without_an_ascii_name_can_run_commands(coordctl, node, monkeypatch, user, sent):
+    monkeypatch.setattr("os.getuid", lambda: 54321)
+    names = dict.fromkeys(("LOGNAME", "USER", "LNAME", "USERNAME"), user)
+    assert coordctl("pause", "payments", env=names).exit_code == 0
+    assert node.metadata[0]["x-coord-actor"].startswith(sent)
+
+
 def test_actor_and_token_are_sent_as_metadata(coordctl, node) -> None:
     coordctl("pause", "payments", "--token", "t0")
     (received,) = node.metadata

@@ -7,6 +7,7 @@ OutcomeUnknown with that ID, so that the operator can repeat the command safely.
 
 import asyncio
 import getpass
+import os
 import socket
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -129,9 +130,7 @@ class ClusterClient:
         expected: ClusterIdentity = ClusterIdentity(),
     ) -> None:
         self.channels = channels
-        # Recorded in the audit log when no certificate identifies the caller.
-        actor = f"{getpass.getuser()}@{socket.gethostname()}"
-        metadata = (("x-coord-actor", actor), *metadata_for(token))
+        metadata = (("x-coord-actor", _actor()), *metadata_for(token))
         self.guard = ClusterGuard(channels, metadata, expected)
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
@@ -312,6 +311,15 @@ class ClusterClient:
             error = to_coord_error(failure, changing=pending.mutating)
             raise self.guard.note_failure(endpoint, error) from None
         return response
+
+
+def _actor() -> str:
+    """Recorded in the audit log when no certificate identifies the caller. gRPC needs ASCII."""
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):  # A container's user may have no name.
+        user = str(os.getuid())
+    return f"{user}@{socket.gethostname()}".encode("ascii", "backslashreplace").decode()
 
 
 def to_coord_error(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordError:
