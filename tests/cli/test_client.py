@@ -7,6 +7,7 @@ import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2
+from coord.cli.output.errors import retry_command
 from coord.cli.rpc.client import to_coord_error
 from coord.errors import (
     AlreadyExists,
@@ -228,3 +229,9 @@ def test_an_older_nodes_stale_answer_is_recognized_by_its_warning(coordctl, node
     group = {"name": "g", "slots": [{"owner": "a"}], "warnings": ["no leader answers: ..."]}
     node.responses["ListGroups"] = admin_pb2.ListGroupsResponse(groups=[group])
     assert coordctl("group", "list").stdout.endswith("unknown: no leader\n")
+
+
+@pytest.mark.parametrize("option", ["--token ", "--token="])
+def test_the_retry_command_shows_no_token(option):
+    hint = retry_command(f"{option}secret pause web".split(), "r")
+    assert hint == f"coordctl {option}TOKEN pause web --request-id r"

@@ -9,8 +9,10 @@
 6  `config diff` and `config apply`: the file and the cluster differ
 """
 
+import re
 import shlex
 from collections.abc import Sequence
+from itertools import pairwise
 
 import click
 
@@ -117,4 +119,8 @@ def next_command(error: CoordError, ctx: click.Context) -> str:
 def retry_command(args: Sequence[str], request_id: str) -> str:
     """Return the current command line with its request ID, so that it can be repeated safely."""
     has_id = "--request-id" in args or not request_id
-    return shlex.join(["coordctl", *args, *(() if has_id else ("--request-id", request_id))])
+    words = [
+        "TOKEN" if before == "--token" else re.sub("^--token=.*", "--token=TOKEN", word)
+        for before, word in pairwise(("", *args))
+    ]
+    return shlex.join(["coordctl", *words, *(() if has_id else ("--request-id", request_id))])
