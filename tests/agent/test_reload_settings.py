@@ -71,7 +71,8 @@ async def test_status_shows_a_pending_restart_also_after_the_leader_has_changed(
         status = await cluster.status(node)
         members = status.groups[0].members if status and status.groups else ()
         found = any(member.restart_pending for member in members)
-        return found and status.header.applied_index >= index and status
+        current = found and not status.header.HasField("staleness")
+        return current and status.header.applied_index >= index and status
 
     def settings(priority, argument):
         program = (sys.executable, "-ISc", "import time; time.sleep(600)", argument)
