@@ -22,7 +22,7 @@ from coord.client.callbacks.blocking_calls import (
     check_blocking,
 )
 from coord.client.callbacks.calls import current_call
-from coord.client.callbacks.spawned import package_of
+from coord.client.callbacks.libraries import package_of
 from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.session import LeaseTracker
@@ -149,7 +149,7 @@ class Member(SyncMemberAliases):
         succeeded, or may still be ending. The process must not exit before its session is closed,
         so further interruptions are ignored for a short time."""
         closed = contextvars.Context().run(self._calls.submit, self._close())
-        if current_call.get() is not None:
+        if current_call() is not None:
             return
         deadline_s = monotonic_s() + UNDO_START_S
         while not closed.done() and (left_s := deadline_s - monotonic_s()) > 0:
@@ -166,7 +166,7 @@ class Member(SyncMemberAliases):
         self._closing = True
         # With an empty context, the member waits for the work even if that is the caller.
         closed = contextvars.Context().run(self._calls.submit, self._close())
-        if current_call.get() is not None:
+        if current_call() is not None:
             self._calls.run(self._member.close())
         elif threading.get_ident() not in self._work_threads:
             closed.result()

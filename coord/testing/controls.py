@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from coord.client import aio
-from coord.client.callbacks.spawned import Spawned
+from coord.client.callbacks.calls import Call
 from coord.client.member.joining import closed_error
 from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
@@ -94,15 +94,15 @@ class Controls:
     async def _until(self, condition: Callable[[], bool], problem: str) -> None:
         runner = self._member._require_runner()
         activities = runner.callbacks._activities.values()
-        spawned = [one for activity in activities for one in activity.spawned]
+        calls = [one for activity in activities for one in activity.calls]
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 while not (condition() or runner.closed):  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            lines = [f"after {TIMEOUT_S:g} s, {problem}", *_notices(spawned)]
+            lines = [f"after {TIMEOUT_S:g} s, {problem}", *_notices(calls)]
             raise TimeoutError("\n".join(lines)) from None
-        for notice in _notices(spawned):
+        for notice in _notices(calls):
             sdk_queue.flush()
             # pytest hides the log of a test that passes. Correct work may rely on the cancellation,
             # so `-W error` must not fail its test.
@@ -112,5 +112,5 @@ class Controls:
             await asyncio.sleep(0)
 
 
-def _notices(spawned: list[Spawned]) -> list[str]:
-    return [notice for one in spawned for notice in one.notices.values()]
+def _notices(calls: list[Call]) -> list[str]:
+    return [notice for one in calls for notice in one.notices.values()]

@@ -364,7 +364,7 @@ def test_a_wait_ends_when_its_group_is_deleted():
         with coord.sync.lock("passing") as grant:
             waiter = pool.submit(use, "passing", timeout_ms=30_000)
             wait_for(lambda: len(sessions("passing")) == 2)
-            pool.submit(coordctl, "group", "delete", "passing")
+            contextvars.Context().run(pool.submit, coordctl, "group", "delete", "passing")
             assert grant.stop.wait(30)
         with pytest.raises(NotFound):
             waiter.result()
@@ -375,7 +375,7 @@ def test_a_switchover_waits_for_the_block():
         with coord.sync.lock("jobs") as grant:
             waiter = pool.submit(use)
             wait_for(lambda: len(sessions()) == 2)
-            pool.submit(coordctl, "switchover", "jobs")
+            contextvars.Context().run(pool.submit, coordctl, "switchover", "jobs")
             assert grant.stop.wait(60)
             assert not grant.is_held()
             time.sleep(0.3)
@@ -540,8 +540,8 @@ def test_the_release_waits_for_a_thread_that_a_job_of_the_block_started(track_wo
 async def test_a_task_of_the_block_is_cancelled_only_if_the_lock_is_taken_away(programs, caplog):
     async with coord.lock("hasty"):
         helper = asyncio.create_task(asyncio.sleep(99))
-    await eventually(lambda: not sessions("hasty"))
-    assert "is released, although the task sleep" in caplog.text
+    assert sessions("hasty")
+    assert "waits for the task sleep" in caplog.text
     async with coord.lock("jobs") as grant:
         worker = asyncio.create_task(asyncio.sleep(99))
         remove = (COORDCTL, "member", "remove", "jobs", sessions()[0].member)
@@ -550,6 +550,47 @@ async def test_a_task_of_the_block_is_cancelled_only_if_the_lock_is_taken_away(p
     await eventually(lambda: not sessions())
     assert worker.cancelled()
     assert helper.cancel()
+    await eventually(lambda: not sessions("hasty"))
+
+
+@pytest.mark.parametrize("kind", ["thread", "queued job", "beside a waiter"])
+def test_work_keeps_the_lock_beyond_the_release_timeout(kind):
+    finish = threading.Event()
+    with ThreadPoolExecutor(2) as pool:
+        for _ in range(2 if kind == "queued job" else 0):
+            pool.submit(finish.wait, 60)
+        with coord.sync.lock("hasty"):
+            (holder,) = sessions("hasty")
+            if kind == "thread":
+                threading.Thread(target=finish.wait, args=[60], daemon=False).start()
+            else:
+                pool.submit(finish.wait, 60)
+            if kind == "beside a waiter":
+                pool.submit(use, "hasty")
+        held = holder.member in [one.member for one in sessions("hasty")]
+        finish.set()
+    assert held
+    assert use("hasty", timeout_ms=30_000)
+
+
+async def test_a_task_that_awaits_the_next_use_does_not_keep_the_lock(caplog):
+    async with coord.lock("hasty") as grant:
+        task = asyncio.create_task(asyncio.to_thread(use, "hasty", timeout_ms=30_000))
+    assert await task > grant.term
+    await eventually(lambda: "is released before the task to_thread" in caplog.text)
+
+
+@pytest.mark.parametrize(("group", "seconds"), [("jobs", 2), ("hasty", 99)])
+def test_the_child_of_a_block_does_not_outlast_the_release_at_exit(programs, group, seconds):
+    output = programs.script(f"""
+        import subprocess, coord.sync
+
+        with coord.sync.lock("{group}"):
+            print("child", subprocess.Popen(["sleep", "{seconds}"]).pid)
+    """).finish()
+    assert processes.find(int(re.search(r"child (\d+)", output)[1])) is None
+    assert ("are killed" in output) == (group == "hasty")
+    assert use(group, timeout_ms=30_000)
 
 
 def test_a_program_that_ends_with_the_thread_of_its_block_releases_the_lock(programs):

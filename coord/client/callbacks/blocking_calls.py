@@ -17,7 +17,8 @@ from queue import SimpleQueue
 from typing import NoReturn, TypeAlias, TypeVar, TypeVarTuple
 from weakref import WeakSet
 
-from coord.client.callbacks.calls import check_callback, current_call, running_for
+from coord.client.callbacks.calls import check_callback
+from coord.client.callbacks.scope import current_scopes, running_in
 from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.system.logqueue import sdk_logger, sdk_queue
@@ -75,14 +76,14 @@ class BlockingCall:
     def __init__(self, function: Callable[..., object], *args: object) -> None:
         self._function = function
         self._args = args
-        self._call = current_call.get()
+        self._scopes = current_scopes.get()
         # The exception is the result, because asyncio's futures change or refuse some types.
         self._outcome: Future[BaseException | None] = Future()
 
     def execute(self, on_exit: Callable[[BaseException], object]) -> None:
         """`on_exit` is called first if the function raises SystemExit or KeyboardInterrupt."""
         failure = None
-        with running_for(self._call):  # So that the member does not wait for its caller.
+        with running_in(self._scopes):  # So that the member does not wait for its caller.
             try:
                 if self._outcome.set_running_or_notify_cancel():
                     _complete(self._function(*self._args))

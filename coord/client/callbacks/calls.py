@@ -3,18 +3,13 @@
 import asyncio
 import inspect
 import threading
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any
 
-from coord.client.callbacks.spawned import Spawned
+from coord.client.callbacks.scope import Scope, current_scopes, is_executing, log
+from coord.client.records import Grant
 from coord.errors import InvalidArgument
-from coord.system.logqueue import sdk_logger
-
-log = sdk_logger("coord.client.callbacks")
-
-current_call: ContextVar["Call | None"] = ContextVar("current_call", default=None)
-"""The call that is running this code, or that started this task."""
 
 
 def check_callback(name: str, callback: object, *parameters: str) -> None:
@@ -34,44 +29,42 @@ def check_callback(name: str, callback: object, *parameters: str) -> None:
         raise InvalidArgument(f"{name} has the wrong parameters ({error}): {usage}") from None
 
 
-class Call:
+class Call(Scope):
     """Calls a function in the event loop. If it returns an awaitable, a task awaits that.
 
     Exceptions are logged. SystemExit and KeyboardInterrupt are also raised from the main thread's
     event loop, as asyncio does for any task, but only once the SDK's own code has returned.
     """
 
-    def __init__(self, name: str, on_done: Callable[["Call"], None]) -> None:
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(self, name: str, package: str = "", is_work: bool = False) -> None:
+        super().__init__(asyncio.get_running_loop(), package, is_work)
         self.name = name
-        self.loop = asyncio.get_running_loop()
         self.done = False
         self.failure = ""
         """The exception that ended the call, unless it was the requested cancellation."""
-        self.cancel_requested = False
-        self.spawned: Spawned | None = None
-        """What the code has started, if that is recorded."""
-        self.threads: set[int] = set()
-        """The other threads that run code for it now."""
         self.working_s = 0.0
         """When it last called `Member.still_working`, by `Clock.engine_s`."""
-        self._on_done = on_done
         self._calling = False
         self.task: asyncio.Task[BaseException | None] | None = None
 
-    @property
-    def executing(self) -> bool:
-        """Whether the event loop is inside this call at this instant. For other threads."""
-        coroutine = self.task and self.task.get_coro()
-        return self._calling or getattr(coroutine, "cr_running", False)
+    def describe(self, *, active_only: bool) -> list[str]:
+        """Names what has not ended. `active_only` leaves out waiting coroutines. For any thread."""
+        runs = (self._calling or is_executing(self.task)) if active_only else not self.done
+        started = self.active() if active_only else self.running()
+        return ([self.name] if runs else []) + [f"{item} of {self.name}" for item in started]
 
-    def start(self, function: Callable[..., object], *args: object) -> None:
-        token = current_call.set(self)
+    def start(self, function: Callable[[], object], on_done: Callable[[], None]) -> None:
+        """Work is also a part of the work or block that runs it, as when it needs two slots."""
+        outer = (scope for scope in current_scopes.get() if scope.is_work and self.is_work)
+        token = current_scopes.set((*outer, self))
         self._calling = True
         try:
-            result = function(*args)
+            result = function()
             if inspect.isawaitable(result):
                 self.task = self.loop.create_task(_await_result(result), name=self.name)
-                self.task.add_done_callback(self._task_done)
+                self.task.add_done_callback(lambda task: self._task_done(task, on_done))
                 return
             if inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError(
@@ -81,14 +74,14 @@ class Call:
             self._record_failure(error)
         finally:
             self._calling = False
-            current_call.reset(token)
-        self._finish()
+            current_scopes.reset(token)
+        self.done = True
+        on_done()
 
     def cancel(self, *, again: bool = False) -> None:
         """Cancels the task after its first step. Only `again` interrupts its cleanup."""
         if self.task is not None and not self.done and (again or not self.cancel_requested):
-            if self.spawned is not None:
-                self.spawned.prepare_stop()
+            self.prepare_stop()
             self.cancel_requested = True
             self.loop.call_soon(self.task.cancel)
 
@@ -98,14 +91,15 @@ class Call:
             timeout_s = None if timeout_ms is None else timeout_ms / 1000
             await asyncio.wait({self.task}, timeout=timeout_s)
 
-    def _task_done(self, task: "asyncio.Task[BaseException | None]") -> None:
+    def _task_done(self, task: asyncio.Task[Any], on_done: Callable[[], None]) -> None:
         try:
             if (exit_request := task.result()) is not None:
                 raise exit_request
         except BaseException as error:
             if not (self.cancel_requested and isinstance(error, asyncio.CancelledError)):
                 self._record_failure(error)
-        self._finish()
+        self.done = True
+        on_done()
 
     def _record_failure(self, error: BaseException) -> None:
         log.exception("%s failed", self.name)
@@ -115,23 +109,22 @@ class Call:
         if in_main_thread and isinstance(error, SystemExit | KeyboardInterrupt):
             self.loop.call_soon(_raise, error)
 
-    def _finish(self) -> None:
-        self.done = True
-        self._on_done(self)
+
+@dataclass(slots=True, eq=False)
+class Activity:
+    """The calls under one grant. The release waits for them, and for what they have started."""
+
+    grant: Grant
+    calls: tuple[Call, ...] = ()
+    ready: bool = False
+    """on_promote has returned."""
+    demoted: bool = False
+    on_demote_called: bool = False
 
 
-@contextmanager
-def running_for(call: Call | None) -> Iterator[None]:
-    """Makes the code in this thread part of the call. A thread does not inherit the context of the
-    code that gives it work."""
-    token, ident = current_call.set(call), threading.get_ident()
-    threads = set() if call is None else call.threads
-    threads.add(ident)
-    try:
-        yield
-    finally:
-        threads.discard(ident)
-        current_call.reset(token)
+def current_call() -> Call | None:
+    """The call that is running this code, or that has started it."""
+    return next((one for one in reversed(current_scopes.get()) if isinstance(one, Call)), None)
 
 
 async def _await_result(pending: Awaitable[object]) -> BaseException | None:

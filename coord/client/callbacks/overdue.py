@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import takewhile
 
-from coord.client.callbacks.activity import Activity
+from coord.client.callbacks.calls import Activity
 from coord.client.callbacks.loop_probe import LoopProbe
 from coord.client.callbacks.processes import Process
 from coord.client.callbacks.stacks import thread_stack
@@ -104,8 +104,8 @@ class OverdueCheck:
         return [
             process
             for activity in activities
-            for spawned in activity.spawned
-            for process in spawned.processes()
+            for call in activity.calls
+            for process in call.processes()
         ]
 
     def check(self, elapsed_ms: int) -> int | None:
@@ -186,10 +186,10 @@ class OverdueCheck:
         # A cancelled on_demote would end without having stopped the work. That is accepted only if
         # the successor may have started anyway.
         if self._lease_lost or not activity.on_demote_called:
-            for call in activity.running:
+            for call in activity.calls:
                 call.cancel(again=True)
-        for spawned in activity.spawned:
-            spawned.stop(again=True)
+        for call in activity.calls:
+            call.stop(again=True)
 
     def _call_in_loop(self, function: Callable[..., object], *args: object) -> None:
         with suppress(RuntimeError):  # The loop is closed.
@@ -200,7 +200,8 @@ class OverdueCheck:
         active_only = active_only or not self._loop.is_running()
         names: list[str] = []
         for activity in activities:
-            names += activity.describe(active_only=active_only)
+            for call in activity.calls:
+                names += call.describe(active_only=active_only)
             if len(names) > NAMES_MAX:
                 return f"{', '.join(names[:NAMES_MAX])} and more"
         return " and ".join(names)

@@ -9,7 +9,6 @@ from types import FrameType
 from typing import Any
 
 from coord.client.callbacks.calls import Call
-from coord.client.callbacks.spawned import describe
 
 FRAMES_MAX = 16
 PLACES_MAX = 5
@@ -30,9 +29,9 @@ def _places(call: Call) -> Iterator[str]:
         yield f"A thread is at:\n{thread_stack(ident)}"
     if call.task is not None and (stack := _task_stack(call.task)):
         yield f"Its coroutine is at:\n{stack}"
-    for item in call.spawned.running() if call.spawned else ():
+    for item in call.running():
         stack = _task_stack(item.task) if item.task else ""
-        yield f"It has started {describe(item)}" + (f", which is at:\n{stack}" if stack else "")
+        yield f"It has started {item}" + (f", which is at:\n{stack}" if stack else "")
 
 
 def _task_stack(task: "asyncio.Task[Any]") -> str:

@@ -12,17 +12,17 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, process, thread
 from contextlib import suppress
-from functools import partial, wraps
+from functools import lru_cache, partial, wraps
 from importlib import import_module
 from multiprocessing.process import BaseProcess
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from coord.client.callbacks import origins, processes
-from coord.client.callbacks.spawned import Item, warn_once
-from coord.client.locks.scope import Owner, current_owners, inherit, running_for_all
+from coord.client.callbacks import libraries, origins, processes
+from coord.client.callbacks.scope import Item, Scope, current_scopes, log, running_in
 
-_owners: WeakKeyDictionary[object, list[Owner]] = WeakKeyDictionary()
+warn_once = lru_cache(1024)(log.warning)
+_inherited: WeakKeyDictionary[object, tuple[Scope, ...]] = WeakKeyDictionary()
 """For the threads and jobs that are about to run."""
 _CLASSES = [one for one in object.__subclasses__() if one.__name__ in ("Thread", "Popen")]
 """The originals, even if a test has replaced them with mocks."""
@@ -30,6 +30,10 @@ START_THREAD = "_start_joinable_thread" if sys.version_info >= (3, 13) else "_st
 UNTRACKED = (
     "coord cannot track %s here, because it cannot wrap %s, so a release does not wait for them. "
     "Use a version that coord supports, or stop them yourself and pass track_work=False"
+)
+GUESSED = (
+    "coord takes %s for a library, so a release does not wait for the tasks, threads and processes "
+    "that it starts. If they do your work, put `__coord_library__ = False` in its top-level module"
 )
 
 
@@ -77,15 +81,34 @@ def _wrap(owner: Any, name: str, wrapper: Callable[..., object]) -> bool:
     return False
 
 
+def _recording(condition: Callable[[Scope], bool]) -> tuple[Scope, ...]:
+    return tuple(scope for scope in current_scopes.get() if scope.package and condition(scope))
+
+
+def _origin(scopes: tuple[Scope, ...], functions: str = "") -> str:
+    """The application's line that is calling one of the functions; empty if a library is.
+    Without functions, its nearest line."""
+    for frame in origins.callers(functions)[: 1 if functions else None]:
+        module, file = origins.module_of(frame), frame.f_code.co_filename
+        if module.startswith("asyncio.") and (item := scopes[-1].current()) and item.task:
+            return item.origin  # As in `gather(create_subprocess_exec(...))`.
+        if not all(libraries.is_library(module, file, scope.package) for scope in scopes):
+            return f"{file}:{frame.f_lineno}"
+        if functions and scopes[-1].is_work and not libraries.is_usual_library(module, file):
+            warn_once(GUESSED, file)  # It may be a second project of the same authors.
+    return ""
+
+
 def _start_thread(start: Any, /, *args: Any, **keywords: Any) -> object:
-    for owner, spawned in current_owners():
+    if scopes := _recording(lambda scope: scope.is_work):
         new = origins.argument("threading", "self")  # Debuggers replace the arguments.
         ignored = getattr(new, "daemon", True) or origins.is_handling_signal()
-        if spawned.is_work and not ignored and (origin := spawned.origin(origins.THREADS)):
-            _owners.setdefault(new, []).append(owner)
+        if not ignored and (origin := _origin(scopes, origins.THREADS)):
+            _inherited[new] = scopes
             if sys.version_info >= (3, 14):  # It will enter a context of its own.
-                new._context.run(inherit, owner)
-            spawned.add(new, Item(f"the thread {new.name}", origin, partial(_has_ended, new)))
+                new._context.run(current_scopes.set, scopes)
+            for scope in scopes:
+                scope.add(Item(new, f"the thread {new.name}", origin, partial(_has_ended, new)))
     return start(*args, **keywords)
 
 
@@ -93,30 +116,30 @@ def _has_ended(started: threading.Thread) -> bool:
     return not (started.is_alive() or started in threading.enumerate())  # It may be starting.
 
 
-def _run(run: Any, runnable: object, /, *args: Any) -> object:
-    if (owners := _owners.pop(runnable, None)) is None:
+def _run(run: Any, runnable: Any, /, *args: Any) -> object:
+    if (scopes := _inherited.pop(runnable, None)) is None:
         return run(runnable, *args)
-    with running_for_all(owners):
+    with running_in(scopes, runnable if hasattr(runnable, "is_alive") else runnable.future):
         return run(runnable, *args)
 
 
 def _submit(init: Any, job: object, future: Future[Any], function: Any, /, *args: Any) -> None:
     init(job, future, function, *args)
-    if owners := _add_job(function[0] if isinstance(function, tuple) else function, future):
-        _owners[job] = owners
+    if scopes := _add_job(function[0] if isinstance(function, tuple) else function, future):
+        _inherited[job] = scopes
 
 
-def _add_job(function: object, future: Future[Any]) -> list[Owner]:
-    owners = {one: spawned for one, spawned in current_owners() if spawned.accepts_jobs()}
-    if not owners:
-        return []
+def _add_job(function: object, future: Future[Any]) -> tuple[Scope, ...]:
+    if not (scopes := _recording(Scope.accepts_jobs)):
+        return ()
     function = origins.argument("asyncio.base_events", "func") or function  # Without wrappers.
     if function is socket.getaddrinfo or function is socket.getnameinfo:
-        return []  # Name lookups do no work, and they hang just when the network fails.
+        return ()  # Name lookups do no work, and they hang just when the network fails.
     name = getattr(origins.unwrap(function), "__qualname__", type(function).__name__)
-    for spawned in owners.values():
-        spawned.add(future, Item(f"the job {name}", spawned.origin(None), future.done))
-    return list(owners)
+    pool = origins.argument(thread.__name__, "self")
+    for scope in scopes:
+        scope.add(Item(future, f"the job {name}", _origin(scopes), future.done, pool=pool))
+    return scopes
 
 
 async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any) -> object:
@@ -127,7 +150,8 @@ async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any)
         if not future.set_running_or_notify_cancel():
             return None
         try:
-            return func(*args)
+            with running_in(current_scopes.get(), future):
+                return func(*args)
         finally:
             future.set_result(None)
 
@@ -139,19 +163,21 @@ async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any)
 
 def _start_process(start: Any, child: Any, /, *args: Any, **keywords: Any) -> None:
     start(child, *args, **keywords)
-    for _, spawned in current_owners():
-        origin = spawned.is_work and spawned.origin(origins.PROCESSES)
-        if origin and (found := processes.find(child.pid)):
-            spawned.add_process(found, origin)
+    scopes = _recording(lambda scope: scope.is_work)
+    origin = scopes and _origin(scopes, origins.PROCESSES)
+    if origin and (found := processes.find(child.pid)):
+        for scope in scopes:
+            scope.add_process(found, origin)
 
 
 def _create_task(create_task: Any, /, *args: Any, **keywords: Any) -> object:
     task = create_task(*args, **keywords)
-    for owner, spawned in () if task.done() else current_owners():
-        if task.get_loop() is owner.loop and (origin := spawned.origin(origins.TASKS)):
+    scopes = _recording(lambda scope: scope.loop is task.get_loop())
+    if scopes and not task.done() and (origin := _origin(scopes, origins.TASKS)):
+        name = getattr(task.get_coro(), "__qualname__", task.get_name())
+        for scope in scopes:
             # What the cleanup of cancelled work starts is part of that cleanup.
-            creator = asyncio.current_task(owner.loop) if owner.cancel_requested else None
+            creator = asyncio.current_task(scope.loop) if scope.cancel_requested else None
             shielded = creator is not None and creator.cancelling() > 0
-            name = getattr(task.get_coro(), "__qualname__", task.get_name())
-            spawned.add(task, Item(f"the task {name}", origin, task.done, task, shielded))
+            scope.add(Item(task, f"the task {name}", origin, task.done, task, shielded))
     return task

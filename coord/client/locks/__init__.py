@@ -5,6 +5,6 @@ background event loop, also for asyncio programs, so that all threads and event 
 share their connections, and a busy event loop delays no heartbeat.
 
 `aio.py`, `sync.py` and `blocks.py` have the `with` statements, `use.py` acquires, holds and
-releases, `scope.py` has what a block has started, and `connections.py` keeps connections
-open between uses. `opening.py` and `holders.py` also serve `coordctl lock`.
+releases, `deadlocks.py` finds what a release cannot wait for, and `connections.py` keeps
+connections open between uses. `opening.py` and `holders.py` also serve `coordctl lock`.
 """

@@ -7,6 +7,7 @@ from functools import wraps
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, Unpack
 
+from coord.client.callbacks.scope import Scope
 from coord.client.locks.blocks import (
     Lock,
     LockGrant,
@@ -15,7 +16,6 @@ from coord.client.locks.blocks import (
     check_decorated,
     report_loss,
 )
-from coord.client.locks.scope import Scope
 from coord.client.locks.use import LockUse
 from coord.errors import LockLost
 
@@ -139,7 +139,7 @@ class AsyncLock(Lock[asyncio.Event]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        use = self._leave(error)
+        use = self._leave()
         interrupted = self._interrupters.pop(use).end()
         if use.inherited or asyncio._get_running_loop() is None:  # The coroutine was discarded.
             return

@@ -12,9 +12,10 @@ from dataclasses import replace
 from math import ceil, inf
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
-from coord.client.callbacks import origins, tracking
+from coord.client.callbacks import libraries, origins, tracking
+from coord.client.callbacks.calls import Call
+from coord.client.callbacks.scope import Scope, current_scopes
 from coord.client.locks.connections import Target
-from coord.client.locks.scope import Scope
 from coord.client.locks.use import LockRequest, LockUse
 from coord.client.records import Grant
 from coord.client.runtime.fork import require_usable_grpc
@@ -194,11 +195,14 @@ class Lock(Generic[Event]):
         if self._track:
             loop = asyncio.get_running_loop() if isinstance(stop, asyncio.Event) else None
             tracking.install(loop)
-            use.scope = Scope(granted.group, self._module, loop)
-            use.scope.enter()
+            use.scope = Scope(loop, libraries.top_level_package(self._module), is_work=True)
+            outer: list[Scope] = [
+                one for one in current_scopes.get() if one.package or isinstance(one, Call)
+            ]
+            current_scopes.set((*outer, use.scope))  # Without the locks that have been released.
         return grant
 
-    def _leave(self, error: BaseException | None) -> LockUse:
+    def _leave(self) -> LockUse:
         """Begins the release of the caller's innermost use."""
         caller, entered = _Caller.current(), self._entered.copy()
         own = [use for use, _ in _enclosing.get() if use in entered and entered[use][0] == caller]
@@ -209,9 +213,7 @@ class Lock(Generic[Event]):
                 f"cannot tell which use of the lock '{self._request.group}' has ended: leave it "
                 f"where it was entered, or call lock() for each use"
             )
-        if uses[0].scope is not None:
-            uses[0].scope.raised = error is not None
-            uses[0].scope.leave()
+        current_scopes.set(tuple(one for one in current_scopes.get() if one is not uses[0].scope))
         uses[0].end()
         del self._entered[uses[0]]
         return uses[0]

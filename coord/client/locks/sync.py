@@ -72,7 +72,7 @@ class BlockingLock(Lock[threading.Event]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        use = self._leave(error)
+        use = self._leave()
         if not use.inherited:
             use.finished.result()
             report_loss(use, error)

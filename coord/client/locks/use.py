@@ -15,22 +15,24 @@ from concurrent import futures
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 
 from coord.client.aio import Member
 from coord.client.callbacks.calls import current_call
-from coord.client.callbacks.processes import Process
-from coord.client.callbacks.spawned import POLL_MS, REMEDY, describe
+from coord.client.callbacks.processes import Process, kill_trees
+from coord.client.callbacks.scope import POLL_MS, REMEDY, Scope
 from coord.client.callbacks.watchdog import watchdog
+from coord.client.locks import deadlocks
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
-from coord.client.locks.scope import Scope, current_scopes
 from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.runtime.timers import DeadlineTimer
 from coord.client.session import LeaseTracker
 from coord.errors import Conflict, CoordError, LockTimeout, NotFound, Unavailable
+from coord.system import monotonic_s
 from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
@@ -45,6 +47,7 @@ LEAVE_MS = 1_000
 
 _outlasting: dict["LockUse", Future[None]] = {}
 """The uses whose block has left something running, each with the end of its release."""
+_waiters: set[deadlocks.Waiter] = set()
 _running: set[asyncio.Task[None]] = set()
 
 
@@ -84,10 +87,9 @@ class LockUse:
         """Why another holder may have begun before the block ended."""
         self.scope: Scope | None = None
         """Set when the block begins, unless `track_work` is off."""
-        self._outer = {
-            one: one.has_caller() for one in current_scopes() if one.group == request.group
-        }
-        self._demoted = False
+        self._waiter = deadlocks.Waiter(request.group)
+        self._overdue_s = inf
+        """When the release timeout ends, once the member has been demoted."""
         self._on_stop: Callable[[bool], object] | None = on_stop
         self._loop = shared_loop()
         self._pid = os.getpid()
@@ -127,11 +129,10 @@ class LockUse:
         return None if self._task is None else LEAVE_MS
 
     def processes(self) -> list[Process]:
-        return self.scope.processes() if self.scope and not self.scope.released else []
+        return self.scope.processes() if self.scope and self.scope.package else []
 
     def _start(self) -> None:
-        for scope, is_recorded in self._outer.items():
-            scope.waiters[self] = is_recorded
+        _waiters.add(self._waiter)
         self._task = self._loop.create_task(self._run())
         _running.add(self._task)
         self._task.add_done_callback(self._finish)
@@ -152,9 +153,9 @@ class LockUse:
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         _running.discard(task)
-        self._stop_waiting()
+        _waiters.discard(self._waiter)
         if self.scope is not None:
-            self.scope.released = True
+            self.scope.package = ""  # Nothing is recorded any more.
         if released := _outlasting.pop(self, None):
             released.set_result(None)
         self._member = self._task = self._on_stop = None
@@ -162,10 +163,6 @@ class LockUse:
         if error is not None and self._grant is not None:
             log.error("the lock '%s' was not released", self.request.group, exc_info=error)
         self._answer(error)
-
-    def _stop_waiting(self) -> None:
-        while self._outer:
-            self._outer.popitem()[0].waiters.pop(self, None)
 
     def _answer(self, error: BaseException | None) -> None:
         self._failure = None
@@ -204,11 +201,11 @@ class LockUse:
                 self._grant = await self._acquire(member, connection)
                 self._session = self._tracker.session
                 note_acquired(member)
-                self._stop_waiting()
+                _waiters.discard(self._waiter)
                 self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
-                member._require_runner().callbacks.remove_on_demote()  # The block has ended.
+                member._require_runner().callbacks.on_demote = None  # The block has ended.
             except Exception as error:
                 self._failure = error
                 raise
@@ -348,19 +345,17 @@ class LockUse:
     def _on_demote(self, grant: Grant) -> Awaitable[None] | None:
         if grant != self._grant or self._leaving.is_set():
             return None
-        if (call := current_call.get()) is not None:
+        if (call := current_call()) is not None:
             call.name = f"the block that holds the lock '{grant.group}'"
             if self.ended:
                 call.name = f"the work that was started by {call.name}"
-        self._demoted = True
+        self._overdue_s = self._loop.time() + self._tracker.release_timeout_ms / 1000
         self._check_loss(grant.why)
         self._ask_to_stop(grant.why, urgent=bool(self.why_lost))
         return self._await_block(grant.why)
 
     async def _await_block(self, why: str) -> None:
-        overdue = self._loop.call_later(
-            self._tracker.release_timeout_ms / 1000, lambda: self._ask_to_stop(why, urgent=True)
-        )
+        overdue = self._loop.call_at(self._overdue_s, lambda: self._ask_to_stop(why, urgent=True))
         while not self._leaving.is_set():
             with suppress(asyncio.CancelledError):  # That would not have stopped the block.
                 await self._leaving.wait()
@@ -382,40 +377,54 @@ class LockUse:
     def _await_started(self, scope: Scope, since_s: float, logged: bool = False) -> None:
         """Keeps the lock while anything runs that the block has started, as a member stays primary
         when its work returns."""
-        running, waited_ms = scope.running(), (self._loop.time() - since_s) * 1000
-        if len(running) <= sum(scope.waiters.values()) or self._leaving.is_set():
+        group, waited_ms = self.request.group, (self._loop.time() - since_s) * 1000
+        waiting = deadlocks.waiting(scope, _waiters, group)
+        running = [item for item in scope.running() if item.started not in waiting]
+        queued = deadlocks.queued(running, _waiters, (use.request.group for use in _outlasting))
+        blocked = waiting | queued
+        if waited_ms >= self._tracker.release_timeout_ms:
+            blocked = deadlocks.with_ancestors(scope, blocked)
+        names = ", ".join(map(str, running[:5]))
+        gives_up = self._loop.time() >= self._overdue_s and not self.request.end_stuck_callbacks
+        if all(item.started in blocked for item in running) or gives_up or self._leaving.is_set():
+            if running:
+                log.error("the lock '%s' is released before %s has ended. %s", group, names, REMEDY)
             self._leaving.set()
             return
-        group, names = self.request.group, ", ".join(map(describe, running[:5]))
-        if not self._keeps_waiting(scope, waited_ms):
-            log.error("the lock '%s' is released, although %s still runs. %s", group, names, REMEDY)
-            self._leaving.set()
-            return
-        if self.why_stop:
-            scope.cancel_tasks()
+        if self.why_stop and scope.loop is not None and not scope.stopping:
+            for item in scope.running():
+                item.shielded |= item.started in waiting
+            with suppress(RuntimeError):  # The loop is closed.
+                scope.loop.call_soon_threadsafe(scope.stop)
         is_ending = all(item.task and item.task.cancelling() for item in running)
         if not logged and (waited_ms >= LEAVE_MS or not is_ending):
             log.warning("the release of the lock '%s' waits for %s. %s", group, names, REMEDY)
             logged = True
         if waited_ms >= LEAVE_MS:
             self._answer(None)
-        self._loop.call_later(POLL_MS / 1000, self._await_started, scope, since_s, logged)
+        poll_ms = POLL_MS if waited_ms < LEAVE_MS or self.why_stop else 10 * POLL_MS
+        self._loop.call_later(poll_ms / 1000, self._await_started, scope, since_s, logged)
 
-    def _keeps_waiting(self, scope: Scope, waited_ms: float) -> bool:
-        in_time = waited_ms < self._tracker.release_timeout_ms
-        if scope.waiters:  # Any of the rest may be waiting for those, and so for this release.
-            return in_time and not self.why_stop
-        if self._demoted:  # The member ends the process.
-            return in_time or self.request.end_stuck_callbacks
-        # A block that was cancelled or has raised could not wait for its jobs. Anything else may be
-        # a helper, or be queued behind a waiter, and would keep the lock for good.
-        return in_time or (scope.raised and scope.has_jobs())
+    def _end_children(self, released: Future[None], since_s: float) -> None:
+        """At exit, in the main thread. Like a member's, they get the release timeout."""
+        if self.scope is None or not self.processes():
+            return
+        self.scope.prepare_stop()
+        futures.wait([released], since_s + self._tracker.release_timeout_ms / 1000 - monotonic_s())
+        if self.request.end_stuck_callbacks and (killed := kill_trees(self.processes())):
+            log.error(
+                "the program exits, so the processes %s of the lock '%s' are killed. %s",
+                *(sorted(one.pid for one in killed), self.request.group, REMEDY),
+            )
+            futures.wait([released], LEAVE_MS / 1000)
 
 
 @atexit.register
 def _release_at_exit() -> None:
     """Python has joined the threads by now. Without this, the holder would count as crashed."""
     uses = {use: released for use, released in _outlasting.copy().items() if not use.inherited}
-    for use in uses:
+    since_s = monotonic_s()
+    for use, released in uses.items():
+        use._end_children(released, since_s)
         use._loop.call_soon_threadsafe(use._leaving.set)
     futures.wait(uses.values(), LEAVE_MS / 1000)

@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeAlias
 
-from coord.client.callbacks.calls import Call, check_callback, current_call
-from coord.client.callbacks.spawned import POLL_MS, Spawned
+from coord.client.callbacks.calls import Call, check_callback
+from coord.client.callbacks.libraries import package_of
+from coord.client.callbacks.scope import POLL_MS
 from coord.client.member.hangs import hang_timeout
 from coord.client.member.runner import SessionRunner
 from coord.client.member.slots import SlotCheck
@@ -73,8 +74,7 @@ class WorkRunner:
             margins.remove(self._stop_margin_ms)
 
     async def _run(self) -> None:
-        runner, caller = self._runner, current_call.get()
-        outer = caller.spawned if caller else None
+        runner = self._runner
         while True:
             await runner.changes.until(
                 lambda: runner.leaving or self._check_slot() or self._startable_grant() is not None
@@ -84,10 +84,9 @@ class WorkRunner:
             if (grant := self._startable_grant()) is not None:
                 if problem := self._margin_problem():
                     log.warning("%s. Half of the lease is used instead", problem)
-                spawned = Spawned(self._work, is_work=True, outer=outer)
-                call = runner.callbacks.start_work(grant, self._call_work, spawned)
+                call = runner.callbacks.start_work(grant, self._call_work, package_of(self._work))
                 with hang_timeout(runner, call, grant, self._hang_timeout_ms):
-                    await self._supervise(call, grant, spawned)
+                    await self._supervise(call, grant)
             if self._not_async:
                 raise InvalidArgument(
                     "work returned nothing to await: define it with `async def`, or use "
@@ -127,7 +126,7 @@ class WorkRunner:
         while inspect.isawaitable(result):
             result = await result
 
-    async def _supervise(self, call: Call, grant: Grant, spawned: Spawned) -> None:
+    async def _supervise(self, call: Call, grant: Grant) -> None:
         """Returns when the work has ended and may be started again."""
         try:
             while not call.done and (at_ms := self._stop_at_ms()) is not None:
@@ -138,11 +137,11 @@ class WorkRunner:
             await self._stop(call, timeout_ms)
             await call.wait()
             if call.cancel_requested:
-                await self._stop_spawned(grant, spawned, timeout_ms)
+                await self._stop_spawned(grant, call, timeout_ms)
         except asyncio.CancelledError:
             await self._stop(call, self._runner.release_timeout_ms)
             if call.done and self._is_held(grant):
-                spawned.stop()
+                call.stop()
             raise
         if not call.cancel_requested:
             self._finished_term = grant.term
@@ -166,13 +165,13 @@ class WorkRunner:
         if not call.done:  # The demotion ends it, or else the process.
             self._runner.fail_slot(self._slot, "the work did not stop")
 
-    async def _stop_spawned(self, grant: Grant, spawned: Spawned, timeout_ms: int) -> None:
+    async def _stop_spawned(self, grant: Grant, call: Call, timeout_ms: int) -> None:
         """Keeps the work from starting again beside what it has left running. After a demotion,
         `Callbacks` does that."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
-                while self._is_held(grant) and spawned.running():
-                    spawned.stop()
+                while self._is_held(grant) and call.running():
+                    call.stop()
                     await asyncio.sleep(POLL_MS / 1000)
                 return
         if self._is_held(grant):

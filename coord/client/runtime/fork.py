@@ -80,7 +80,7 @@ def _before_fork() -> None:
     loop = asyncio._get_running_loop()
     _forking_loop = loop if loop is not None and loop in list(_users.values()) else None
     _check_grpc()
-    if (_users or current_call.get() is not None) and not is_inherited():
+    if (_users or current_call() is not None) and not is_inherited():
         # A signal that is sent right after the fork has to wait until the child has its handlers.
         _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
@@ -96,7 +96,7 @@ def _reset_signals() -> None:
     that an event loop runs are of no use in any child, which would pass its signals to the parent's
     loop through the wakeup descriptor. Nor is one that calls a member's `close`. Other handlers may
     be meant for the children."""
-    reset_all = signal.set_wakeup_fd(-1) != -1 or current_call.get() is not None
+    reset_all = signal.set_wakeup_fd(-1) != -1 or current_call() is not None
     for number, default in STOP_SIGNALS.items():
         handler = signal.getsignal(number)
         if callable(handler) and (reset_all or _closes_a_member(handler)):
