@@ -12,8 +12,9 @@ from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.timeouts import scaled
 from coord.api.v1 import types_pb2
-from coord.core.replication import shorten
 from coord.errors import CoordError
+from coord.wire.diagnostics import bounded_warnings
+from coord.wire.warnings import add_warnings
 
 log = logging.getLogger("coord.agent")
 
@@ -42,10 +43,17 @@ class DiagnosticsCollector:
         """The same, but a failed attempt does not make routers wait."""
 
     def current(self) -> types_pb2.Diagnostics:
-        database, last = self._database, self._last
-        pending, slow = self._pending.to_proto(), self._program.warnings()
-        if database is None:
-            return types_pb2.Diagnostics(examined=True, pending_settings=pending, warnings=slow)
+        diagnostics = self._settings()
+        of_database = self._database.warnings() if self._database else ()
+        # If the list is cut, the warning that keeps a restart from stopping the server must remain.
+        warnings = (*self._last.warnings, *of_database, *self._program.warnings())
+        add_warnings(diagnostics, bounded_warnings(warnings))
+        return diagnostics
+
+    def _settings(self) -> types_pb2.Diagnostics:
+        pending, last = self._pending.to_proto(), self._last
+        if self._database is None:
+            return types_pb2.Diagnostics(examined=True, pending_settings=pending)
         server_pending = self._server_pending()
         pending += server_pending or ()
         # If the list is cut, the settings that need an order must remain.
@@ -57,8 +65,6 @@ class DiagnosticsCollector:
             logins=last.logins
             if self._logins_of is self._program.process
             else types_pb2.LoginRules(),
-            # So must the warning that keeps a restart from stopping the server.
-            warnings=map(shorten, (*last.warnings, *database.warnings(), *slow)),
         )
 
     def describe_pending(self) -> str:

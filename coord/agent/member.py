@@ -230,7 +230,7 @@ class ManagedMember:
             **self._failsafe.status_fields(),
             "serving": condition.serving,
             "trouble": trouble or unfit or supervisor.not_ready,
-            "warning": "; ".join(self._program.warnings()),
+            "warning": "; ".join(map(str, self._program.warnings())),
             "restart_needed": self._diagnostics.describe_pending(),
             **condition.replication_fields(),
         }

@@ -19,6 +19,7 @@ from coord.agent.tasks import BackgroundTasks, error_message
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
+from coord.core.warnings import StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, MemberMs
 
@@ -144,7 +145,7 @@ class ProgramRunner:
                 CLEANUP_TIMEOUT_MS,
             )
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         return self._checks.warnings()
 
     def close(self) -> None:

@@ -114,7 +114,7 @@ class NodeCredentials:
         async def apply(tls: LoadedTls) -> None:
             http.reload_tls(tls.http_context, reconnect=tls.removes_a_ca and verifies_browsers)
             if tls.removes_a_ca:
-                await server.end_untrusted_streams()
+                await server.interceptor.end_untrusted_streams()
 
         self.subscribe(apply)
 
@@ -201,5 +201,5 @@ class NodeCredentials:
             self._warned_ms = now_ms
             log.warning(
                 "a certificate expires soon",
-                extra={"file": identity.cert_file, "days": days, "why": warning},
+                extra={"file": identity.cert_file, "days": days, "why": warning.message},
             )

@@ -2,6 +2,7 @@
 
 import logging
 
+from coord.core.warnings import ClusterCode
 from coord.node.disk_warnings import disk_warnings
 from coord.store.v1 import peer_pb2
 
@@ -13,7 +14,11 @@ FIRST_AFTER_S = 5.0
 """How long a node that has just started may take to find its majority."""
 REPEAT_S = 60.0
 """A problem of the disk is logged again at this interval."""
-URGENT = ("stalled", "no space", "no inodes")
+URGENT = (
+    ClusterCode.DISK_STALLED.name,
+    ClusterCode.DISK_SPACE_CRITICAL.name,
+    ClusterCode.DISK_INODES_CRITICAL.name,
+)
 
 
 class HealthLog:
@@ -39,11 +44,11 @@ class HealthLog:
             log.error(f"this node {what} of the nodes: it can neither grant nor renew leases")
 
     def note_disk(self, report: peer_pb2.NodeReport, now_s: float) -> None:
-        warnings = disk_warnings(report)
+        warnings = {one.code: one.message for one in disk_warnings(report)}
         if self._logged_s and not warnings:
             log.info("the disk has no problem any more")
             self._logged_s.clear()
-        for key, text in warnings.items():
-            if key not in self._logged_s or now_s - self._logged_s[key] >= REPEAT_S:
-                self._logged_s[key] = now_s
-                log.log(logging.ERROR if key in URGENT else logging.WARNING, text)
+        for code, text in warnings.items():
+            if code not in self._logged_s or now_s - self._logged_s[code] >= REPEAT_S:
+                self._logged_s[code] = now_s
+                log.log(logging.ERROR if code in URGENT else logging.WARNING, text)

@@ -12,6 +12,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import join_address, split_address
 from coord.router import cancel
@@ -222,7 +223,7 @@ class HAProxy:
             row = rows[self._names[server]]
             failures.update(sum(int(row[key]) for key in ("wretr", "wredis", "econ")))
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         tls = ". Check its certificate too" if self._settings.member_ca else ""
         unreachable = (
             f"cannot connect to {server.address}; check that the member listens there, that its "
@@ -230,7 +231,10 @@ class HAProxy:
             for server, failures in self._failures.items()
             if failures.lasting
         )
-        return [text for text in (*unreachable, self._certificate_problem) if text]
+        warnings = list(map(RouterCode.TARGET_UNREACHABLE, unreachable))
+        if self._certificate_problem:
+            warnings.append(RouterCode.ROUTER_CERTIFICATE_UNUSABLE(self._certificate_problem))
+        return warnings
 
     async def wait(self) -> str:
         while True:

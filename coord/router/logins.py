@@ -17,6 +17,7 @@ from math import inf
 from typing import Final
 
 from coord.api.v1.types_pb2 import LoginRules
+from coord.core.warnings import RouterCode, StatusWarning
 from coord.net.addresses import is_loopback, parse_ip, validate_address
 from coord.net.sockets import resolve
 from coord.router.logins_probe import USER, Probe, probe_mysql, probe_postgres
@@ -44,11 +45,11 @@ REMEDIES: Final = {
 class Admission:
     """Its texts name no account, because status may be shown without sign-in."""
 
-    refusal: str = ""
+    refusal: StatusWarning | None = None
     """Why no caller may go to this member, and the remedy."""
     proxy_header: bool = False
     """Each connection must begin with a PROXY header of version 2."""
-    warning: str = ""
+    warning: StatusWarning | None = None
     encrypts: bool = False
 
 
@@ -81,9 +82,8 @@ class Logins:
             nodes, None if is_new and member not in reports.rules else NODES_WAIT_S
         )
         if reports.denied and member not in reports.rules:
-            return Admission(
-                f'the router may not read the login rules of {member}; give it role = "router"'
-            )
+            text = f'the router may not read the login rules of {member}; give it role = "router"'
+            return Admission(RouterCode.LOGIN_RULES_DENIED(text))
         if is_new and not (server.probe and reports.is_current(member)):
             server.probe, server.probed_at = None, -inf
         if reports.is_awaited(member):
@@ -101,10 +101,10 @@ class Logins:
             encrypts=bool(server.probe and server.probe.encrypts),
         )
 
-    def _check_others(self, now: float) -> str:
+    def _check_others(self, now: float) -> StatusWarning | None:
         """A warning about a member that could take over. It waits for no probe."""
         kept = {key: one for key, one in self._servers.items() if now < one.target_at + TARGET_S}
-        targets, refusal = {member for member, _ in kept}, ""
+        targets, refusal = {member for member, _ in kept}, None
         for other in self._reports.members.values():
             if not (other.id in targets or other.nofailover or self._reports.is_awaited(other.id)):
                 key = (other.id, other.address)
@@ -112,7 +112,7 @@ class Logins:
                 self._probe_if_due(other.id, server, target=False)
                 refusal = refusal or self._judge(other.id, server).refusal
         self._servers = kept
-        return refusal and f"would refuse a standby: {refusal}"
+        return refusal and RouterCode.STANDBY_OPEN_LOGIN(f"would refuse a standby: {refusal}")
 
     def _judge(self, member: str, server: _Server) -> Admission:
         rules, probe = self._reports.rules.get(member, LoginRules()), server.probe or Probe()
@@ -128,20 +128,22 @@ class Logins:
         if origins or probe.admitted:
             who = "an address that callers can claim" if probe.proxy_header else "the router"
             origin, remedy = (*origins, "found by a probe")[0], REMEDIES[self._settings.protocol]
-            return Admission(f"{member} admits {who} without a password ({origin}). {remedy}")
+            text = f"{member} admits {who} without a password ({origin}). {remedy}"
+            return Admission(RouterCode.OPEN_LOGIN(text))
         if probe.proxy_header:
             return Admission(proxy_header=True)
+        warning = None
         if probe.blocked or (rules.blocks_hosts and not {"127.0.0.1", "::1"} & set(sources)):
-            return Admission(
-                warning=f"{member} {'has blocked' if probe.blocked else 'would block'} the router "
+            warning = RouterCode.ROUTER_BLOCKED(
+                f"{member} {'has blocked' if probe.blocked else 'would block'} the router "
                 "after callers' aborted handshakes; set max_connect_errors=4294967295 there"
             )
-        if matching and not is_loopback(self._settings.host):
-            return Admission(
-                warning=f"an account on {member} is limited to the router's host, but any caller "
+        elif matching and not is_loopback(self._settings.host):
+            warning = RouterCode.ROUTER_HOST_ACCOUNT(
+                f"an account on {member} is limited to the router's host, but any caller "
                 "with its password can use it; lock it, or give it a network as its host"
             )
-        return Admission()
+        return Admission(warning=warning)
 
     def _probe_if_due(
         self, member: str, server: _Server, *, target: bool

@@ -24,6 +24,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from coord.core.warnings import Code, RouterCode, StatusWarning
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.net.addresses import join_address
 from coord.router.child import Child, find_program
@@ -75,8 +76,8 @@ class PgBouncer:
         self._configuration = configuration
         self._users = UsersFile(configuration.auth_file, settings.state)
         self._secrets = Secrets()
-        self._problems: dict[str, str] = {}
-        """Further warnings, by their subject."""
+        self._problems: dict[Code, str] = {}
+        """The texts of further warnings."""
         self._version: tuple[int, ...] = ()
         self._directory = settings.state / "pgbouncer"
         self._console = Console(self._directory, settings.port)
@@ -140,9 +141,11 @@ class PgBouncer:
         try:
             configuration = Configuration(settings)
         except ConfigError as error:
-            self._problems["settings"] = f"PgBouncer keeps its settings: {error}"
+            self._problems[RouterCode.POOL_SETTINGS_UNUSABLE] = (
+                f"PgBouncer keeps its settings: {error}"
+            )
             return
-        self._problems.pop("settings", None)
+        self._problems.pop(RouterCode.POOL_SETTINGS_UNUSABLE, None)
         if configuration.account != self._configuration.account:
             raise CoordError("PgBouncer is to run under another account")
         self._users.path = configuration.auth_file
@@ -181,12 +184,12 @@ class PgBouncer:
     async def check(self) -> None:
         await self._haproxy.check()
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         return [
-            *filter(None, [self._users.problem]),
+            *map(RouterCode.POOL_USERS_FILE, filter(None, [self._users.problem])),
             *self._secrets.warnings(),
-            *self._problems.values(),
-            *self._configuration.warnings,
+            *(code(text) for code, text in self._problems.items()),
+            *map(RouterCode.POOL_PARAMETER_UNTRACKED, self._configuration.warnings),
             *self._haproxy.warnings(),
         ]
 
@@ -233,12 +236,12 @@ class PgBouncer:
         elif login := _CALLER_LOGIN.search(text):
             self._secrets.caller_logs_in(login[1])
         elif "got packet 'A' from server when not linked" in text:
-            self._problems["listen"] = (
+            self._problems[RouterCode.POOL_LISTEN] = (
                 "a pooled caller uses LISTEN, which does not work and can give another caller an "
                 "error: move it to a router with sessions, and restart this one"
             )
         elif UNREPORTED_SEARCH_PATH in text:
-            self._problems["search_path"] = (
+            self._problems[RouterCode.POOL_PARAMETER_UNTRACKED] = (
                 f"{UNREPORTED_SEARCH_PATH}, so PgBouncer drops that start-up option: remove it "
                 "from track_extra_parameters, and restart the router"
             )
@@ -280,9 +283,11 @@ class PgBouncer:
             self._users.poll()
             try:
                 changed |= self._write_files()
-                self._problems.pop("files", None)
+                self._problems.pop(RouterCode.POOL_FILES_UNUSABLE, None)
             except (CoordError, OSError) as error:
-                self._problems["files"] = f"PgBouncer keeps its files: {error}"
+                self._problems[RouterCode.POOL_FILES_UNUSABLE] = (
+                    f"PgBouncer keeps its files: {error}"
+                )
             if changed and not (await self._is_logging_in() or self._holding):
                 try:
                     await self._console.run("RELOAD")

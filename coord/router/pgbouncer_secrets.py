@@ -8,13 +8,14 @@ import hashlib
 import os
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from typing import Final
 
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from coord.core.warnings import RouterCode, StatusWarning
 from coord.net.addresses import split_address
 from coord.router.pgbouncer_console import PROTOCOL_3, Row
 from coord.router.pgbouncer_users import SCRAM_SECRET, Users
@@ -56,17 +57,21 @@ class Secrets:
             self._with_key.add(name.encode())
         self._without_key.discard(name.encode())
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> Iterator[StatusWarning]:
         keyed = self._with_key & self._users.keys()
-        plain = {name for name in keyed if not SCRAM_SECRET.fullmatch(self._users[name])}
-        texts = {
-            "the secret of {} in the users file is stale, so logins to the primary fail at the "
-            "latest after a failover: copy it from the primary again": self._stale,
-            "PgBouncer cannot use the new secret of {} yet: log in through this router once as "
-            "that user": self._without_key,
-            "PgBouncer still uses the former SCRAM secret of {}: restart the router": plain,
-        }
-        return [text.format(_list(names)) for text, names in texts.items() if names]
+        if self._stale:
+            yield RouterCode.POOL_SECRET_STALE(
+                f"the secret of {_list(self._stale)} in the users file is stale, so logins to the "
+                "primary fail at the latest after a failover: copy it from the primary again"
+            )
+        if self._without_key:
+            yield RouterCode.POOL_SECRET_NEEDS_LOGIN(
+                f"PgBouncer cannot use the new secret of {_list(self._without_key)} yet: log in "
+                "through this router once as that user"
+            )
+        if plain := {name for name in keyed if not SCRAM_SECRET.fullmatch(self._users[name])}:
+            summary = f"PgBouncer still uses the former SCRAM secret of {_list(plain)}"
+            yield RouterCode.POOL_SECRET_NEEDS_RESTART(summary, ": restart the router")
 
     async def check(self, address: str, tls: Mapping[str, str], pools: list[Row]) -> None:
         """Checks each user once. `tls` has libpq's parameters, and `pools` is from SHOW POOLS."""

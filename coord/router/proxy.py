@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from coord.core.warnings import StatusWarning
 from coord.router.settings import RouterSettings
 
 
@@ -52,7 +53,7 @@ class Proxy(Protocol):
     async def check(self) -> None:
         """Raises an error unless the proxy does what it was last told. Called every second."""
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         """Problems for `coordctl status`."""
 
     async def wait(self) -> str:

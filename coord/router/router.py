@@ -18,6 +18,8 @@ from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
 from coord.wire.api import duration_to_proto
+from coord.wire.diagnostics import bounded_warnings
+from coord.wire.warnings import add_warnings
 
 log = logging.getLogger("coord.router")
 
@@ -218,8 +220,8 @@ class Router:
             max_lag=duration_to_proto(settings.max_lag_ms),
             sessions=settings.sessions,
             holding=not routes.sending.is_set(),
-            warnings=routes.warnings(),
         )
+        add_warnings(status, bounded_warnings(routes.warnings()))
         in_use = {one for one in targets if targets[one] == SEND} | routes.in_use()
         drained = targets.get(self._view.grant) == DRAIN and self._view.grant not in in_use
         if settings.spreads:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
+from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import CoordError
 from coord.router.addresses import host_name_of, resolve_member
 from coord.router.logins import Admission
@@ -25,7 +26,6 @@ REQUEST_TIMEOUT_S: Final = 4.5
 """Applies until the nodes have named theirs."""
 STREAMS_END_S: Final = 1.0
 """How long a drained member has to end its streams. Many servers do not stop while one is open."""
-WARNINGS_MAX: Final = 4
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class _Route:
     in_use: bool = False
     """It has had callers, and has not been drained since."""
     refused: bool = False
-    warning: str = ""
+    warning: StatusWarning | None = None
 
 
 class Routes:
@@ -68,9 +68,9 @@ class Routes:
     def in_use(self) -> set[Target]:
         return {target for target, one in self._routes.items() if one.in_use or one.action == SEND}
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         own = [route.warning for route in self._routes.values() if route.warning]
-        return (own + (self._proxy.warnings() if self._proxy else []))[:WARNINGS_MAX]
+        return own + (self._proxy.warnings() if self._proxy else [])
 
     @asynccontextmanager
     async def using(self, proxy: Proxy) -> AsyncIterator[None]:
@@ -94,7 +94,7 @@ class Routes:
                     continue
                 if route.task:
                     route.task.cancel()
-                route.action, route.refused, route.warning = action, False, ""
+                route.action, route.refused, route.warning = action, False, None
                 route.sending &= action == SEND or (action == DRAIN and self.awaited)
                 route.task = asyncio.create_task(self._run(proxy, target, route))
             gone = [self._routes.pop(target) for target in self._routes.keys() - targets.keys()]
@@ -105,7 +105,7 @@ class Routes:
 
     async def watch(self) -> NoReturn:
         """Raises an error if the proxy fails, or does not do what it was told."""
-        failed_before, warnings = False, list[str]()
+        failed_before, warnings = False, list[StatusWarning]()
         while True:
             await wait_at_most(self._failed, CHECK_S)
             if self._failure:
@@ -124,8 +124,8 @@ class Routes:
                 if self.sending.is_set() and not draining:
                     await proxy.reload(self.settings)
             before, warnings = warnings, proxy.warnings()
-            for text in set(warnings).difference(before):
-                log.warning("%s", text)
+            for warning in set(warnings).difference(before):
+                log.warning("%s", warning)
 
     async def _run(self, proxy: Proxy, target: Target, route: _Route) -> None:
         try:
@@ -148,11 +148,9 @@ class Routes:
                 if route.sending or route.refused:  # The last answer stands.
                     await asyncio.sleep(CHECK_S)
                     continue
-                self._warn(
-                    route,
-                    f"cannot use {target.address[:100]!r}, the address of {target.member}: "
-                    f"{str(error)[:200] or 'no answer in time'}",
-                )
+                summary = f"cannot use {target.address[:100]!r}, the address of {target.member}"
+                why = f": {str(error)[:200] or 'no answer in time'}"
+                self._warn(route, RouterCode.TARGET_UNUSABLE(summary, why))
                 await asyncio.sleep(RETRY_S)
                 continue
             self._warn(route, admission.refusal or admission.warning)
@@ -232,7 +230,7 @@ class Routes:
         if route.server and route.server not in others:
             await proxy.disconnect(route.server.address)
 
-    def _warn(self, route: _Route, text: str) -> None:
-        if text and text != route.warning:
-            log.warning("%s", text)
-        route.warning = text
+    def _warn(self, route: _Route, warning: StatusWarning | None) -> None:
+        if warning and warning != route.warning:
+            log.warning("%s", warning)
+        route.warning = warning

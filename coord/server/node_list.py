@@ -6,9 +6,16 @@ from coord.api.v1 import types_pb2
 from coord.core.nodes import Node
 from coord.net.addresses import is_wildcard, split_host_port
 from coord.node.interface import Coordinator
+from coord.store.v1 import peer_pb2
 
 REPORT_AGE_MAX_MS: Final = 5_000
 """Nodes report about once a second. One that missed five reports is not suggested to clients."""
+
+
+def recent_reports(coordinator: Coordinator, age_ms: int) -> dict[str, peer_pb2.NodeReport]:
+    """By node. An older report may be from a replaced node of the same name."""
+    recent = {name for name, ms in coordinator.nodes_silent_ms().items() if 0 <= ms <= age_ms}
+    return {report.node: report for report in coordinator.nodes() if report.node in recent}
 
 
 def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:

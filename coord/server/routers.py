@@ -13,7 +13,6 @@ from coord.core.ids import NO_SESSION, GroupName, Handle, SessionId, Term
 from coord.core.levels import SERVING_LEVEL, without_newer
 from coord.core.planning.router_reports import OWNERS, PRIMARY, STANDBYS, RouterReport
 from coord.core.planning.routers import LEASE_MS
-from coord.core.replication import shorten
 from coord.core.serving import SlotState, slot_state
 from coord.core.state import ROUTED_SLOT, Group, Router, State
 from coord.errors import Conflict, InvalidArgument, SessionLost, error_from_name
@@ -24,8 +23,9 @@ from coord.server.router_targets import DRAIN, SEND, TargetChoice, owner_states
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import check_name, duration_to_proto
+from coord.wire.diagnostics import bounded_warnings
+from coord.wire.warnings import warnings_of
 
-WARNINGS_KEPT: Final = 4
 CACHED_GROUPS_MAX: Final = 1000
 
 
@@ -144,7 +144,7 @@ class Routers:
 
 def _record_status(group: Group, report: RouterReport, status: discovery_pb2.RouterStatus) -> None:
     report.sessions = status.sessions
-    report.warnings = tuple(map(shorten, status.warnings[:WARNINGS_KEPT]))
+    report.warnings = tuple(bounded_warnings(warnings_of(status)))
     slot = group.slots[ROUTED_SLOT]
     served = bool(report.offered) if report.spreads else slot_state(slot) is SlotState.SERVING
     if not (status.holding and served):

@@ -44,7 +44,7 @@ from coord.server.rpc.headers import Headers
 from coord.server.rpc.interceptor import Interceptor, Wrapper
 from coord.server.rpc.renewals import RenewalFilter
 from coord.server.rpc.status import other_endpoints
-from coord.server.rpc.transport import ApiCredentials, Handler, create_server
+from coord.server.rpc.transport import ApiCredentials, create_server
 
 REDIRECT_TIMEOUT_MS: Final = 300
 """How long a stopping node waits for its redirects to be written to members."""
@@ -62,7 +62,7 @@ class ApiServer:
     scheduler: Scheduler
     acks: AckLatency
     _coordinator: Coordinator
-    _interceptor: Interceptor
+    interceptor: Interceptor
     _grpc: grpc.aio.Server
     _background: tuple[asyncio.Task[None], ...]
     """The scheduler, the prober, learner promotion, the node list and the monitors."""
@@ -71,10 +71,6 @@ class ApiServer:
     def streams(self) -> int:
         """The number of open Session streams."""
         return self.members.streams
-
-    async def end_untrusted_streams(self) -> None:
-        """Ends the streams whose client certificate depends on a removed CA."""
-        await self._interceptor.end_untrusted_streams()
 
     async def drain(self) -> None:
         """Redirects members to the other nodes, then stops. Transfer leadership before this."""
@@ -86,9 +82,9 @@ class ApiServer:
         """Ends all calls, at once or within `grace_s`. Sends no redirects: see `drain`."""
         for task in self._background:
             task.cancel()
-        await self._interceptor.interrupt_changes(grace_s)
+        await self.interceptor.interrupt_changes(grace_s)
         if grace_s:
-            await self._interceptor.interrupt_streams()
+            await self.interceptor.interrupt_streams()
         await stop_server(self._grpc, grace_s)
 
 
@@ -154,14 +150,20 @@ async def start_server(
     reflection_service = reflection.aio.ReflectionServicer(
         (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
     )
+    servicers: dict[FileDescriptor, Callable[[str], Any]] = {
+        member_pb2.DESCRIPTOR: partial(getattr, members),
+        admin_pb2.DESCRIPTOR: dispatcher.grpc_handler,
+        discovery_pb2.DESCRIPTOR: partial(getattr, discovery),
+        health_pb2.DESCRIPTOR: partial(getattr, HealthService(coordinator)),
+        reflection_pb2.DESCRIPTOR: partial(getattr, reflection_service),
+    }
     services = {
-        **_handlers(interceptor, member_pb2.DESCRIPTOR, partial(getattr, members)),
-        **_handlers(interceptor, admin_pb2.DESCRIPTOR, dispatcher.grpc_handler),
-        **_handlers(interceptor, discovery_pb2.DESCRIPTOR, partial(getattr, discovery)),
-        **_handlers(
-            interceptor, health_pb2.DESCRIPTOR, partial(getattr, HealthService(coordinator))
-        ),
-        **_handlers(interceptor, reflection_pb2.DESCRIPTOR, partial(getattr, reflection_service)),
+        service.full_name: {
+            method.name: interceptor.handler(method, find_handler(method.name))
+            for method in service.methods
+        }
+        for file, find_handler in servicers.items()
+        for service in file.services_by_name.values()
     }
     server, port = create_server(services, address, credentials, connections_max, ips)
     await server.start()
@@ -186,16 +188,3 @@ async def start_server(
         server,
         background,
     )
-
-
-def _handlers(
-    interceptor: Interceptor, file: FileDescriptor, find_handler: Callable[[str], Any]
-) -> dict[str, dict[str, Handler]]:
-    """The handlers of a .proto file's services, by service and method name."""
-    return {
-        service.full_name: {
-            method.name: interceptor.handler(method, find_handler(method.name))
-            for method in service.methods
-        }
-        for service in file.services_by_name.values()
-    }

@@ -16,6 +16,7 @@ from coord.node.interface import Coordinator
 from coord.web.encoding import encode_json
 from coord.wire.conditions import is_served, set_conditions
 from coord.wire.json import to_json_dict
+from coord.wire.warnings import add_missing_details
 
 SLICE_MEMBERS: Final = 100
 """Members examined (about a millisecond) before the event loop may run other work."""
@@ -53,6 +54,7 @@ class DashboardState:
     ) -> None:
         """Publish a new version. Modifies `status`. `transitions` is None if unchanged."""
         set_conditions(status)  # An older leader sends none.
+        add_missing_details(status)
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}
         changed: list[str] = []
@@ -73,10 +75,13 @@ class DashboardState:
                 sliced_bytes = 0
                 await asyncio.sleep(0)
         encoded_transitions = "" if transitions is None else await _encode_transitions(transitions)
-        del status.groups[:], status.client_certificates[:]
+        # Each group has its own, and converting them all every second would take too long.
+        own = [to_json_dict(one) for one in status.warning_details if one.group not in groups]
+        del status.groups[:], status.client_certificates[:], status.warning_details[:]
         deleted = [name for name in self._groups if name not in groups]
         self._groups = groups
-        self._summary = {**to_json_dict(status), "leases": leases}
+        self._summary = {**to_json_dict(status), "leases": leases, "cluster_warnings": own}
+        del self._summary["warning_details"]
         self._transitions = encoded_transitions or self._transitions
         self._publish(coordinator, changed, deleted, encoded_transitions)
 

@@ -9,6 +9,8 @@ deleted groups in `gone`. Every event has the rest of GetStatus, this node's fre
 causes that make a transition an unplanned failover (`failover_causes`), and `leases`:
 {group: {member: [lease left in ms, silent for ms, progress]}}. `transitions` is included when there
 is a new one. Nothing is queued for a slow viewer: it gets a new `complete` event instead.
+
+In place of the `warning_details` of GetStatus, `cluster_warnings` has those that are in no group.
 """
 
 import asyncio

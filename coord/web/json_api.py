@@ -6,6 +6,7 @@ Each path calls one API method and returns its response as JSON.
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Final, cast
 
 from aiohttp import web
@@ -15,6 +16,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import InvalidArgument
 from coord.web.build_queue import BuildQueue
 from coord.web.encoding import encode_json
+from coord.wire.warnings import add_missing_details
 
 Call = Callable[[str, bytes], Awaitable[bytes]]
 """Runs a method of AdminService by name ("GetStatus") on its serialised request."""
@@ -44,8 +46,8 @@ class JsonApi:
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get("/v1/status", self._status),
-            web.get("/v1/groups", self._groups),
+            web.get("/v1/status", partial(self._respond, rpc=admin_pb2.GetStatusRequest())),
+            web.get("/v1/groups", partial(self._respond, rpc=admin_pb2.ListGroupsRequest())),
             web.get("/v1/groups/{group}", self._group),
             web.get("/v1/groups/{group}/explain", self._explain),
             web.get("/v1/members/{group}", self._members),
@@ -55,48 +57,42 @@ class JsonApi:
             web.get("/v1/drills/{group}", self._drills),
         ]
 
-    async def _status(self, request: web.Request) -> web.Response:
-        return await self._respond(request, "GetStatus", admin_pb2.GetStatusRequest())
-
-    async def _groups(self, request: web.Request) -> web.Response:
-        return await self._respond(request, "ListGroups", admin_pb2.ListGroupsRequest())
-
     async def _group(self, request: web.Request) -> web.Response:
-        rpc_request = admin_pb2.GetGroupRequest(name=_group(request))
-        return await self._respond(request, "GetGroup", rpc_request)
+        return await self._respond(request, admin_pb2.GetGroupRequest(name=_group(request)))
 
     async def _members(self, request: web.Request) -> web.Response:
         """Return the same as DiscoveryService.ListMembers, extracted from GetGroup."""
-        rpc_request = admin_pb2.GetGroupRequest(name=_group(request))
-        return await self._respond(request, "GetGroup", rpc_request, _select_members)
+        rpc = admin_pb2.GetGroupRequest(name=_group(request))
+        return await self._respond(request, rpc, _select_members)
 
     async def _explain(self, request: web.Request) -> web.Response:
         """`?what_if=lose zone b` predicts the outcome of that failure."""
-        rpc_request = admin_pb2.ExplainRequest(
+        rpc = admin_pb2.ExplainRequest(
             group=_group(request), what_if=request.query.get("what_if", "")
         )
-        return await self._respond(request, "Explain", rpc_request)
+        return await self._respond(request, rpc)
 
     async def _history(self, request: web.Request) -> web.Response:
         """Newest first; `?limit=N`."""
-        rpc_request = admin_pb2.ListTransitionsRequest(group=_group(request), limit=_limit(request))
-        return await self._respond(request, "ListTransitions", rpc_request)
+        rpc = admin_pb2.ListTransitionsRequest(group=_group(request), limit=_limit(request))
+        return await self._respond(request, rpc)
 
     async def _drills(self, request: web.Request) -> web.Response:
-        rpc_request = admin_pb2.ListDrillsRequest(group=_group(request))
-        return await self._respond(request, "ListDrills", rpc_request)
+        return await self._respond(request, admin_pb2.ListDrillsRequest(group=_group(request)))
 
     async def _respond(
         self,
         request: web.Request,
-        method: str,
-        rpc_request: Message,
+        rpc: Message,
         select: Callable[[Message], Message] = lambda response: response,
     ) -> web.Response:
-        raw = await self._call(method, rpc_request.SerializeToString())
+        method = rpc.DESCRIPTOR.name.removesuffix("Request")
+        raw = await self._call(method, rpc.SerializeToString())
         response_type: type[Message] = getattr(admin_pb2, f"{method}Response")
         async with self._builds.turn(request) if len(raw) > LARGE_BYTES else nullcontext():
-            return await message_response(select(response_type.FromString(raw)))
+            response = response_type.FromString(raw)
+            add_missing_details(response)
+            return await message_response(select(response))
 
 
 async def message_response(message: Message) -> web.Response:

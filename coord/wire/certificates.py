@@ -1,10 +1,11 @@
 """Which of the clients' certificates are listed, and the warnings about all that expire."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from coord.api.v1 import types_pb2
+from coord.core.warnings import ClusterCode, StatusWarning
 from coord.tls.expiry import describe_end, is_near
 
 LISTED_MAX: Final = 100
@@ -41,40 +42,43 @@ def in_use(sightings: Iterable[Sighting], of_nodes: Iterable[tuple[str, int]]) -
     return sorted(one for one in chosen if (one[3], one[0]) not in shared)[:LISTED_MAX]
 
 
-def node_warnings(expires_s: Mapping[str, Mapping[str, int]], now_s: float) -> list[str]:
+def node_warnings(
+    expires_s: Mapping[str, Mapping[str, int]], now_s: float
+) -> Iterator[StatusWarning]:
     """`expires_s` is by node and kind of certificate. Nodes with the same CA share a warning."""
     affected: dict[tuple[int, str], list[str]] = defaultdict(list)
     for node, ends_s in expires_s.items():
         for kind, end_s in ends_s.items():
             if kind in _KINDS and is_near(end_s, now_s):
                 affected[end_s, kind].append(node)
-    return [
-        _warning(kind, f"node{'s' * (len(nodes) > 1)} {', '.join(nodes)}", nodes[0], end_s, now_s)
-        for (end_s, kind), nodes in sorted(affected.items())
-    ]
+    for (end_s, kind), nodes in sorted(affected.items()):
+        whose = f"node{'s' * (len(nodes) > 1)} {', '.join(nodes)}"
+        texts = _describe(kind, whose, nodes[0], end_s, now_s)
+        yield ClusterCode.NODE_CERTIFICATE_EXPIRES(*texts, node="" if nodes[1:] else nodes[0])
 
 
-def client_warnings(certificates: Iterable[types_pb2.ClientCertificate], now_s: float) -> list[str]:
+def client_warnings(
+    certificates: Iterable[types_pb2.ClientCertificate], now_s: float
+) -> Iterator[StatusWarning]:
     affected: dict[tuple[int, str], list[types_pb2.ClientCertificate]] = defaultdict(list)
     for one in certificates:
         if one.kind in _KINDS and is_near(one.expires.seconds, now_s):
             affected[one.expires.seconds, one.kind].append(one)
-    warnings = []
+    code = ClusterCode.CLIENT_CERTIFICATE_EXPIRES
     for (end_s, kind), clients in sorted(affected.items())[:NAMED_MAX]:
         whose = f"client{'s' * (len(clients) > 1)} "
         whose += ", ".join(map(describe_client, clients[:NAMED_MAX]))
         whose += f" and {len(clients) - NAMED_MAX} more" if len(clients) > NAMED_MAX else ""
-        warning = _warning(kind, whose, clients[0].name, end_s, now_s)
-        warnings.append(warning + ". Until then, no new connection succeeds" * (end_s <= now_s))
+        summary, remedy = _describe(kind, whose, clients[0].name, end_s, now_s)
+        yield code(summary, remedy + ". Until then, no new connection succeeds" * (end_s <= now_s))
     if len(affected) > NAMED_MAX:
-        warnings.append("more certificates of clients expire soon; see: coordctl status -o json")
-    return warnings
+        yield code("more certificates of clients expire soon", "; see: coordctl status -o json")
 
 
 def describe_client(certificate: types_pb2.ClientCertificate) -> str:
     return f"{certificate.name} at {certificate.host or 'this machine'}"
 
 
-def _warning(kind: str, whose: str, name: str, end_s: int, now_s: float) -> str:
+def _describe(kind: str, whose: str, name: str, end_s: int, now_s: float) -> tuple[str, str]:
     subject, remedy = _KINDS[kind]
-    return f"{subject} of {whose} {describe_end(end_s, now_s)}; {remedy.replace('NAME', name)}"
+    return f"{subject} of {whose} {describe_end(end_s, now_s)}", f"; {remedy.replace('NAME', name)}"

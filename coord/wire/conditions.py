@@ -12,9 +12,9 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.serving import SlotState
+from coord.core.warnings import ClusterCode, GroupCode, StatusWarning
+from coord.wire.warnings import warnings_of
 
-NO_LEADER_WARNING = "no leader answers"
-"""Begins the warning of a node that answers in place of the leader. Older nodes send only this."""
 STALE_SUMMARIES = {
     "first_start": "first start",
     "no_majority": "no majority",
@@ -50,17 +50,18 @@ def staleness_of(response: Message) -> types_pb2.Staleness | None:
         return staleness
     match response:
         case admin_pb2.GetStatusResponse():
-            warnings = response.warnings
+            warnings = warnings_of(response)
         case admin_pb2.GetGroupResponse():
-            warnings = response.group.warnings
+            warnings = warnings_of(response.group)
         case admin_pb2.ListGroupsResponse() if response.groups:
-            warnings = response.groups[0].warnings
+            warnings = warnings_of(response.groups[0])
         case _:
             return None
-    if warnings and warnings[0].startswith(NO_LEADER_WARNING):
-        return types_pb2.Staleness(cause="no_leader", message=warnings[0])
-    if warnings and isinstance(response, admin_pb2.GetStatusResponse) and not response.quorum:
-        return types_pb2.Staleness(cause="no_majority", message=warnings[0])
+    first = next(warnings, None)
+    if first and first.code == ClusterCode.STALE.name and not (first.member or first.router):
+        return types_pb2.Staleness(cause="no_leader", message=first.message)
+    if first and isinstance(response, admin_pb2.GetStatusResponse) and not response.quorum:
+        return types_pb2.Staleness(cause="no_majority", message=first.message)
     return None
 
 
@@ -68,15 +69,18 @@ def is_served(slot: types_pb2.Slot) -> bool:
     return bool(slot.owner) and slot.state not in NOT_SERVING
 
 
-def describe_not_serving(slots: Iterable[types_pb2.Slot]) -> list[str]:
-    """A line for each owner that is failing, then for each that is starting."""
+def describe_not_serving(slots: Iterable[types_pb2.Slot]) -> list[StatusWarning]:
+    """A warning for each owner that is failing, then for each that is starting."""
     first: dict[str, types_pb2.Slot] = {}
     for slot in slots:
         if slot.state in NOT_SERVING:
             first.setdefault(slot.owner, slot)  # In a large group, no other has the detail.
+    codes = {"failing": GroupCode.OWNER_FAILING, "starting": GroupCode.OWNER_STARTING}
     return [
-        f"{slot.owner} is {slot.state}: {slot.state_detail or 'it does not serve yet'}"
-        for slot in sorted(first.values(), key=lambda slot: slot.state != SlotState.FAILING.value)
+        code(f"{owner} is {state}: {slot.state_detail or 'it does not serve yet'}", member=owner)
+        for state, code in codes.items()
+        for owner, slot in first.items()
+        if slot.state == state
     ]
 
 
@@ -105,9 +109,9 @@ def assess_group(
         lock := next((m for m in group.members if m.lock and m.slots), None)
     ):
         return Assessment(Condition.NO_PRIMARY, f"no primary: {lock.id} holds a slot as a lock")
-    if not group.deleting and (lines := describe_not_serving(group.slots)):
+    if not group.deleting and (found := describe_not_serving(group.slots)):
         expected = handover or group.condition == Condition.WARNING
-        return Assessment(Condition.WARNING if expected else Condition.NO_PRIMARY, lines[0])
+        return Assessment(Condition.WARNING if expected else Condition.NO_PRIMARY, found[0].summary)
     if warning := _main_warning(group):
         return Assessment(Condition.WARNING, warning)
     manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
@@ -145,11 +149,7 @@ def _main_warning(group: types_pb2.Group) -> str:
         return f"unfit: {', '.join(unfit)}"
     if degraded := [m.id for m in group.members if m.health == types_pb2.HEALTH_DEGRADED]:
         return f"degraded: {', '.join(degraded)}"
-    if not group.warnings:
-        return ""
-    # A warning continues with its consequence or its remedy. A member's own begins with its id.
-    parts = group.warnings[0].partition(";")[0].split(": ")
-    return ": ".join(parts[: 2 if any(m.id == parts[0] for m in group.members) else 1])
+    return next((warning.summary for warning in warnings_of(group)), "")
 
 
 def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:
@@ -172,8 +172,8 @@ def assess_cluster(status: admin_pb2.GetStatusResponse) -> Condition:
     }
     if status.violations or Condition.NO_PRIMARY in groups.values():
         return Condition.CRITICAL
-    own_warnings = any(warning.partition(": ")[0] not in groups for warning in status.warnings)
-    if own_warnings or Condition.WARNING in groups.values():
+    is_own = (warning.group not in groups for warning in warnings_of(status))
+    if Condition.WARNING in groups.values() or any(is_own):
         return Condition.WARNING
     return Condition.OK
 

@@ -7,6 +7,8 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.replication import shorten
+from coord.core.warnings import StatusWarning
+from coord.wire.warnings import add_warnings, warnings_of
 
 PENDING_MAX: Final = 32
 SETTINGS_MAX: Final = 64
@@ -16,21 +18,26 @@ LOGINS_BYTES: Final = 3000
 TOTAL_BYTES: Final = 7000
 """A heartbeat with this much is still handled as a small message."""
 WOULD_NOT_START: Final = "the server would not start again"
-"""Begins the warning of a member whose configuration has an error."""
-HOST_CLOCK_FAILS: Final = "the host clock keeps failing"
-"""Begins the warning of a member that has lost its protection against pauses."""
+"""Nodes of release 0.2.0 refuse a restart only if the warning begins with this."""
+
+
+def bounded_warnings(warnings: Iterable[StatusWarning]) -> list[StatusWarning]:
+    """What is kept of a member's or a router's warnings."""
+    return [
+        StatusWarning(_cut(one.code), _cut(shorten(one.summary)), shorten(one.message))
+        for one in islice(warnings, WARNINGS_MAX)
+    ]
 
 
 def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
     """A copy within the limits. Never raises: a bad status must not cost a member its lease."""
-    kept = types_pb2.Diagnostics(
-        examined=given.examined, warnings=map(shorten, given.warnings[:WARNINGS_MAX])
-    )
+    kept = types_pb2.Diagnostics(examined=given.examined)
+    add_warnings(kept, bounded_warnings(warnings_of(given)))
     if given.HasField("logins"):
         fits = given.logins.ByteSize() <= LOGINS_BYTES  # A part of the rules would mislead.
         kept.logins.CopyFrom(given.logins if fits else types_pb2.LoginRules())
         while kept.ByteSize() > TOTAL_BYTES:
-            del kept.warnings[-1]
+            del kept.warnings[-1], kept.warning_details[-1]
     for one in given.pending_settings[:PENDING_MAX]:
         kept.pending_settings.add(
             name=_cut(one.name),

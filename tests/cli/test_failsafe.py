@@ -54,6 +54,9 @@ def test_group_show_lists_the_successors(coordctl, node, golden):
         }
     )
     golden("group-show-failsafe", coordctl("group", "show", "payments").stdout)
+    group = node.responses["GetGroup"].group
+    group.warnings[0] = group.warning_details.add(code="failsafe_exposed", message="noise").message
+    assert "(see the warning above)" in coordctl("group", "show", "payments").stdout
 
 
 @pytest.mark.parametrize("limit", ["1h", "off"])

@@ -41,6 +41,6 @@ def test_a_database_has_a_warning_only_for_a_certificate_that_it_uses(tmp_path):
     (tmp_path / "db.crt").write_bytes(leaf(authority("root"), days=(-1, 1)).pem)
     (tmp_path / "half.crt").write_text("-----BEGIN CERTIFICATE-----\nAAAA")
     [warning] = certificate_warnings(tmp_path, "db.crt", "")
-    assert warning.startswith(f"the certificate {tmp_path}/db.crt expires on")
+    assert warning.message.startswith(f"the certificate {tmp_path}/db.crt expires on")
     for unreadable in ("", "absent.crt", "half.crt"):
         assert certificate_warnings(tmp_path, unreadable, None) == ()

@@ -242,13 +242,13 @@ def test_an_operator_ends_every_wait_after_a_restore(group):
     had_the_mode = GroupSpec(failsafe_ms=LIMIT_MS)
     restore(group, [("wide", had_the_mode), ("later", had_the_mode)])
     register(group, "b")
-    quiet, awaited = list_restore_waits(group.state)
+    quiet, awaited = map(str, list_restore_waits(group.state))
     assert group.state.quiet_ms > LIMIT_MS
     assert quiet.endswith("coordctl backup end-wait")
     assert awaited.endswith("coordctl group end-wait later")
     assert "coordctl backup end-wait" in " ".join(explain(group.view, "wide").summary)
     assert end_wait(group, "").error == ""
-    assert (group.primary(), list_restore_waits(group.state)) == ("b", [])
+    assert (group.primary(), list(list_restore_waits(group.state))) == ("b", [])
     assert end_wait(group, "").error == "Conflict"
 
 

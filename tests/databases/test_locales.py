@@ -23,7 +23,7 @@ def check_health(host):
         server = Server(member.database, host.name)
         health = HealthCheck(server, SystemClock(), was_ready=True)
         try:
-            return await health.run(), health.warning
+            return await health.run(), str(health.warning or "")
         finally:
             await server.disconnect()
 

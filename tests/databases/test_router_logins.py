@@ -169,13 +169,13 @@ def test_rules_of_postgres(cluster, checker):
     wait_for(lambda: checker.admit(a, "without-agent").refusal, "the probe is repeated")
     for rule in ("hostssl all all", "hostnossl all postgres", "host replication all"):
         write_rules(a, f"{rule} all trust")
-        assert "found by a probe" in checker.by_probe(a).refusal, rule
+        assert "found by a probe" in str(checker.by_probe(a).refusal), rule
 
     write_rules(a, *(f"host all shop 127.3.0.{n}/32 trust" for n in range(200)))
-    wait_for(lambda: "too many such rules" in checker.admit(a).refusal)
+    wait_for(lambda: "too many such rules" in str(checker.admit(a).refusal))
 
     write_rules(a, "host all shop all ident", "host all all 127.2.0.1/32 trust")
-    assert "line 2" in checker.once_reported(a, "127.2.0.1", gone="127.3.0.1").refusal
+    assert "line 2" in str(checker.once_reported(a, "127.2.0.1", gone="127.3.0.1").refusal)
 
 
 @pytest.mark.databases("postgres")
@@ -185,7 +185,7 @@ def test_a_rule_counts_until_the_server_has_loaded_a_file_without_it(cluster, ch
     a.settings["first_sql"].write_text("CREATE ROLE shop LOGIN;")
     a.settings["access"] = ["host all shop all trust", PASSWORDS]
     cluster.bootstrap(a)
-    assert "pg_hba.conf, line 1" in checker.admit(a).refusal
+    assert "pg_hba.conf, line 1" in str(checker.admit(a).refusal)
     write_rules(a, "host all all 127.1.0.1/32 trust", reload=False)
     assert checker.once_reported(a, "127.1.0.1").refusal
     write_rules(a, "host all all 127.1.0.2/32 trust", "a mistake")
@@ -250,7 +250,7 @@ def test_accounts(cluster, checker, resolves):
         a.sql(f"DROP USER {plugin}")
 
     a.sql("CREATE USER shop@'127.0.0.1' IDENTIFIED BY 'pw'")
-    wait_for(lambda: "limited to the router's host" in checker.admit(a).warning)
+    wait_for(lambda: "limited to the router's host" in str(checker.admit(a).warning))
 
 
 @pytest.mark.needs("haproxy")
@@ -351,7 +351,7 @@ def test_aborted_handshakes_do_not_block_an_address(cluster, checker, monkeypatc
         assert not asyncio.run(probe_mysql(a.address, f"user{number}", header=False)).blocked
 
     assert is_blocked_by_aborts()
-    assert "has blocked the router" in checker.by_probe(a).warning
+    assert "has blocked the router" in str(checker.by_probe(a).warning)
 
 
 async def test_a_router_that_may_not_read_the_rules_refuses(tmp_path):
@@ -361,6 +361,6 @@ async def test_a_router_that_may_not_read_the_rules_refuses(tmp_path):
         Client(cluster.endpoints, tls=Tls(ca=cluster.ca), token=cluster.tokens["viewer"]) as nodes,
     ):
         address = f"127.0.0.1:{cluster.spare_ports[0]}"
-        assert (
-            'role = "router"' in (await logins.Logins(settings).admit(nodes, "a", address)).refusal
+        assert 'role = "router"' in str(
+            (await logins.Logins(settings).admit(nodes, "a", address)).refusal
         )

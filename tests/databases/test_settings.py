@@ -9,6 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from tests.support.releases.recordings import RELEASES
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
@@ -111,7 +112,32 @@ def test_postgres_reports_what_a_restart_would_change_and_what_differs(cluster):
         file.write("shared_bufers = 1GB\n")
     expect_warning(cluster, "pg_hba.conf differs between members")
     expect_warning(cluster, "db-b: the server would not start again")
+    assert "would_not_start" in [one["code"] for one in group(cluster)["warning_details"]]
     assert pending(b) is None
+
+
+@pytest.mark.databases("postgres")
+@pytest.mark.parametrize("released", ["agent", "node"])
+def test_a_server_that_would_not_start_is_not_restarted_across_releases(cluster, released):
+    (release,) = (one for one in RELEASES if one.commit == "546d071")
+    a, old = cluster.a, str(release.unpack(cluster.dir / "old"))
+    if released == "agent":
+        a.env["PYTHONPATH"] = old
+    else:
+        cluster.stop_coordinator()
+        shutil.rmtree(cluster.dir / "node", ignore_errors=True)
+        cluster.env["PYTHONPATH"] = old
+        cluster.start_coordinator()
+        del cluster.env["PYTHONPATH"]
+    cluster.bootstrap(a)
+    with (a.data / "postgresql.auto.conf").open("a") as file:
+        file.write("shared_bufers = 1GB\n")
+    expect_warning(cluster, "db-a: the server would not start again")
+    assert ("warning_details" in group(cluster)) == (released == "agent")
+    details = json.loads(cluster.coordctl("status", "-o", "json").stdout)["warning_details"]
+    assert ("would_not_start", "db-a") in [(one["code"], one["member"]) for one in details]
+    arguments = ("restart", GROUP, "--allow-downtime", "--dry-run")
+    wait_for(lambda: "would not start" in " ".join(cluster.coordctl(*arguments).stderr.split()))
 
 
 @pytest.mark.databases(matrix=["mariadb", "mysql"])

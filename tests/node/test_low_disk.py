@@ -74,9 +74,9 @@ def report(**fields):
     ],
 )
 def test_each_problem_has_one_warning(fields, text):
-    [warning] = disk_warnings(report(**fields)).values()
-    assert text in warning
-    assert not disk_warnings(report(free_inodes=1000, sync_running_ms=999))
+    [warning] = disk_warnings(report(**fields))
+    assert text in warning.message
+    assert not list(disk_warnings(report(free_inodes=1000, sync_running_ms=999)))
 
 
 def test_a_problem_is_logged_when_it_begins_worsens_lasts_and_ends(caplog):

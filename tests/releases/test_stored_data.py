@@ -50,7 +50,7 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
             assert (await b.until_primary()).term >> TERM_COUNTER_BITS > 0
         after = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
         for output in (before, after):
-            for key in ("warnings", "condition", "summary"):
+            for key in ("warnings", "warning_details", "condition", "summary"):
                 del output["group"][key]  # Not stored: each release derives them itself.
         before["group"]["spec"].setdefault("failsafe", "0s")  # Since feature level 5.
         before["group"]["spec"].setdefault("serve_timeout", "0s")  # Since level 8.

@@ -175,7 +175,7 @@ async def test_a_renewed_certificate_is_used_and_a_bad_one_is_not(start, stack, 
     with pytest.raises(ConfigError, match="a certificate and its unencrypted key"):
         read_certificates(replace(proxy._settings, **files))
     await proxy.reload(proxy._settings)
-    assert "keeps its previous certificates" in proxy.warnings()[0]
+    assert "keeps its previous certificates" in proxy.warnings()[0].message
     running = connect(stack, port, first)(b"slow")
     await eventually(lambda: shop.running)
     write_files(tmp_path, second)

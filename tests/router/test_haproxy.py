@@ -294,7 +294,7 @@ async def test_a_member_is_reported_while_it_refuses_connections(start, port, mo
 
     async def is_reported(expected):
         await proxy.check()
-        return (late.address in "".join(proxy.warnings())) == expected
+        return (late.address in "".join(map(str, proxy.warnings()))) == expected
 
     request = asyncio.create_task(post(port))
     await eventually(lambda: is_reported(True))

@@ -48,7 +48,7 @@ def serve(server, start):
 
 
 def reports(proxy, text):
-    return eventually(lambda: text in " ".join(proxy.warnings()))
+    return eventually(lambda: text in " ".join(map(str, proxy.warnings())))
 
 
 @pytest.mark.parametrize(

@@ -261,6 +261,9 @@ async def test_a_router_s_warnings_are_bounded_and_shown(serving):
         assert (group.summary, len(group.warnings)) == ("router r reports a problem", 4)
         assert "stale secret" in group.warnings[0]
         assert len(group.warnings[0]) < 1100
+        await send(env, to="primary", warnings=["x"], warning_details=[{"code": "pool_listen"}])
+        [warning] = (await read_group(env)).warning_details
+        assert (warning.code, warning.group, warning.router) == ("pool_listen", "g", "r")
 
 
 async def test_an_unknown_kind_of_target_is_refused(serving):

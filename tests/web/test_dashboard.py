@@ -154,6 +154,16 @@ async def test_html_in_a_label_is_shown_as_text(serving, page):
         assert "owned" not in await page.title()
 
 
+async def test_the_headline_has_the_warnings_that_belong_to_no_group(serving, page):
+    details = [{"group": "g", "message": "noise"}, {"message": "g: of the cluster"}]
+    async with serving() as port:
+        texts = [one["message"] for one in details]
+        port.api.set_status(group("g", member("a", 0)), warnings=texts, warning_details=details)
+        await open_dashboard(page, port)
+        await expect(page.locator("#headline .warnings li")).to_contain_text(["of the cluster"])
+        await expect(page.locator("#headline")).not_to_contain_text("noise")
+
+
 async def test_unhealthy_groups_sort_first_and_search_finds_any_group(serving, page):
     async with serving() as port:
         groups = [group(f"g-{i}", member(f"m-{i}", 0), member(f"s-{i}")) for i in range(200)]

@@ -15,6 +15,7 @@ async def test_status_returns_the_rpc_response(serving: Any) -> None:
         assert status == 200
         assert data["cluster_name"] == "test"
         assert data["warnings"] == ["careful"]
+        assert [one["message"] for one in data["warning_details"]] == ["careful"]
         assert data["groups"][0]["deleting"] is False, "default values are included"
 
 

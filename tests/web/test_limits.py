@@ -145,7 +145,7 @@ async def test_a_large_reply_is_converted_in_small_parts(serving, monkeypatch):
 
     monkeypatch.setattr(encoding, "to_json_dict", convert)
     async with serving() as port:
-        port.api.set_status(large_group(), warnings=["careful"])
+        port.api.set_status(large_group(), violations=["careful"])
         _, text = await port.get("/v1/status")
         assert text == json.dumps(to_json_dict(port.api.responses["GetStatus"]))
     assert max(sizes) < 4096
@@ -176,7 +176,7 @@ async def test_the_oldest_unread_reply_is_dropped_at_the_memory_limit(serving, m
     size = 3_000_000
     monkeypatch.setattr(sender, "UNSENT_BYTES_MAX", size * 3 // 2)
     async with serving() as port, connect(port.server.port) as [(reader, writer)]:
-        port.api.set_status(warnings=["x" * size])
+        port.api.set_status(violations=["x" * size])
         writer.write(STATUS)
         await reader.readline()
         assert len((await port.get("/v1/status"))[1]) > size
@@ -188,7 +188,7 @@ async def test_a_client_that_does_not_read_is_disconnected(serving, monkeypatch)
     size = 3_000_000
     monkeypatch.setattr(sender, "SEND_TIMEOUT_S", 0.2)
     async with serving(connections_max=3) as port, connect(port.server.port) as [(reader, writer)]:
-        port.api.set_status(warnings=["x" * size])
+        port.api.set_status(violations=["x" * size])
         writer.write(STATUS)
         await reader.readline()
         async with asyncio.timeout(TIMEOUT_S):

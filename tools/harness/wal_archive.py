@@ -50,7 +50,8 @@ class WalArchive:
     def warnings(self) -> list[str]:
         """Those in `coordctl status` that are about WAL."""
         status = json.loads(self._cluster.coordctl("-o", "json", "status").stdout)
-        return [text for text in status.get("warnings", ()) if "WAL" in text]
+        found = status.get("warning_details", ())
+        return [one["message"] for one in found if one["code"].startswith("wal_")]
 
     def gaps(self, primary: Host, last: str) -> list[str]:
         """The files that it lacks along the primary's history, from its first segment to `last`."""

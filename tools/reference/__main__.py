@@ -18,6 +18,7 @@ from tools.reference import (
     public_api,
     python_api,
     roles,
+    warning_codes,
 )
 
 Render = Callable[[], Iterable[str]]
@@ -31,6 +32,7 @@ PAGES: dict[str, Render] = {
     "metrics.md": metrics.render,
     "python-api.md": python_api.render,
     "roles.md": roles.render,
+    "warnings.md": warning_codes.render,
 }
 
 

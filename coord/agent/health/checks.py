@@ -15,6 +15,7 @@ from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import About, Check, CheckKind
 from coord.agent.timeouts import DefaultMs, effective_ms, scaled
+from coord.core.warnings import StatusWarning
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
 from coord.system.process import process_stat
@@ -77,7 +78,7 @@ class Checks:
             task.cancel()
         self._program_tasks, self._waiters = [], {}
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[StatusWarning]:
         """One for each check that the program answers slowly."""
         return [waiter.warning for waiter in self._waiters.values() if waiter.warning]
 

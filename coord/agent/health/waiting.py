@@ -17,6 +17,7 @@ from coord.agent.health.backlog import Backlog, read_backlog
 from coord.agent.process import procfs
 from coord.agent.settings import Check, CheckKind
 from coord.agent.timeouts import HUNG_S, effective_ms, scaled
+from coord.core.warnings import MemberCode, StatusWarning
 from coord.net.addresses import split_address
 
 log = logging.getLogger("coord.agent")
@@ -41,7 +42,7 @@ class AnswerWaiter:
     """For one check, and one start of the program."""
 
     def __init__(self, check: Check, pid: int) -> None:
-        self.warning = ""
+        self.warning: StatusWarning | None = None
         self._check = check
         self._pid = pid
         self._now = asyncio.get_running_loop().time
@@ -77,7 +78,7 @@ class AnswerWaiter:
             self._silent_s, self._blocked = 0, None
             if self.warning and self._now() - self._slow_at_s >= SLOW_SHOWN_S:
                 log.info("check '%s' is no longer slow", self._check.name)
-                self.warning = ""
+                self.warning = None
         return failure
 
     async def until_accepted(self, reader: asyncio.StreamReader) -> None:
@@ -148,7 +149,8 @@ class AnswerWaiter:
     def _note_slow(self, symptom: str) -> None:
         self._slow_at_s = self._now()
         if not self.warning:
-            self.warning = f"the program is slow: check '{self._check.name}' {symptom}"
+            why = f": check '{self._check.name}' {symptom}"
+            self.warning = MemberCode.PROGRAM_SLOW("the program is slow", why)
             log.warning("%s", self.warning)
 
 

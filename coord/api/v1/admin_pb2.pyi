@@ -15,12 +15,13 @@ class GetStatusRequest(_message.Message):
     def __init__(self, compare_state: bool = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "quorum", "violations", "epoch", "timing", "condition", "rollback", "client_certificates")
+    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "warning_details", "quorum", "violations", "epoch", "timing", "condition", "rollback", "client_certificates")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
     QUORUM_FIELD_NUMBER: _ClassVar[int]
     VIOLATIONS_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +34,7 @@ class GetStatusResponse(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Node]
     groups: _containers.RepeatedCompositeFieldContainer[_types_pb2.Group]
     warnings: _containers.RepeatedScalarFieldContainer[str]
+    warning_details: _containers.RepeatedCompositeFieldContainer[_types_pb2.StatusWarning]
     quorum: bool
     violations: _containers.RepeatedScalarFieldContainer[str]
     epoch: int
@@ -40,7 +42,7 @@ class GetStatusResponse(_message.Message):
     condition: str
     rollback: str
     client_certificates: _containers.RepeatedCompositeFieldContainer[_types_pb2.ClientCertificate]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ..., condition: _Optional[str] = ..., rollback: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[_types_pb2.ClientCertificate, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., warning_details: _Optional[_Iterable[_Union[_types_pb2.StatusWarning, _Mapping]]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ..., condition: _Optional[str] = ..., rollback: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[_types_pb2.ClientCertificate, _Mapping]]] = ...) -> None: ...
 
 class Timing(_message.Message):
     __slots__ = ("round_trip", "sync", "ack", "stall", "elections", "drift_ppm", "broken")

@@ -227,7 +227,7 @@ class Slot(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ..., min_hold_until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state", "lock", "preference", "switchover_target", "restart_pending", "pending_settings", "settings", "warnings", "logins")
+    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state", "lock", "preference", "switchover_target", "restart_pending", "pending_settings", "settings", "warnings", "logins", "warning_details")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -278,6 +278,7 @@ class Member(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     LOGINS_FIELD_NUMBER: _ClassVar[int]
+    WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
     id: str
     role: Role
     state: str
@@ -314,10 +315,29 @@ class Member(_message.Message):
     settings: _containers.ScalarMap[str, str]
     warnings: _containers.RepeatedScalarFieldContainer[str]
     logins: LoginRules
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ..., lock: bool = ..., preference: _Optional[int] = ..., switchover_target: bool = ..., restart_pending: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ...) -> None: ...
+    warning_details: _containers.RepeatedCompositeFieldContainer[StatusWarning]
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ..., lock: bool = ..., preference: _Optional[int] = ..., switchover_target: bool = ..., restart_pending: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ...) -> None: ...
+
+class StatusWarning(_message.Message):
+    __slots__ = ("code", "group", "member", "node", "router", "summary", "message")
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    ROUTER_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    code: str
+    group: str
+    member: str
+    node: str
+    router: str
+    summary: str
+    message: str
+    def __init__(self, code: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., node: _Optional[str] = ..., router: _Optional[str] = ..., summary: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Diagnostics(_message.Message):
-    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins")
+    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -330,12 +350,14 @@ class Diagnostics(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     LOGINS_FIELD_NUMBER: _ClassVar[int]
+    WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
     examined: bool
     pending_settings: _containers.RepeatedCompositeFieldContainer[PendingSetting]
     settings: _containers.ScalarMap[str, str]
     warnings: _containers.RepeatedScalarFieldContainer[str]
     logins: LoginRules
-    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ...) -> None: ...
+    warning_details: _containers.RepeatedCompositeFieldContainer[StatusWarning]
+    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ...) -> None: ...
 
 class LoginRules(_message.Message):
     __slots__ = ("known", "rules", "proxy_networks", "blocks_hosts")
@@ -406,7 +428,7 @@ class Pause(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers", "lock", "temporary")
+    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe", "routers", "lock", "temporary", "warning_details")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -423,6 +445,7 @@ class Group(_message.Message):
     ROUTERS_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+    WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -439,7 +462,8 @@ class Group(_message.Message):
     routers: _containers.RepeatedCompositeFieldContainer[Router]
     lock: bool
     temporary: bool
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., lock: bool = ..., temporary: bool = ...) -> None: ...
+    warning_details: _containers.RepeatedCompositeFieldContainer[StatusWarning]
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ..., routers: _Optional[_Iterable[_Union[Router, _Mapping]]] = ..., lock: bool = ..., temporary: bool = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ...) -> None: ...
 
 class Router(_message.Message):
     __slots__ = ("id", "address", "protocol", "to")

@@ -174,7 +174,7 @@ def _check_serving(cluster: ClusterClient, group: str) -> tuple[str, bool]:
     if not any(slot.owner for slot in slots):
         return "it has no primary", False
     starting = any(slot.state == SlotState.STARTING.value for slot in slots)
-    return next(iter(describe_not_serving(slots)), ""), starting
+    return next((one.message for one in describe_not_serving(slots)), ""), starting
 
 
 def _format_move(cluster: ClusterClient, group: str, member: str) -> str:

@@ -22,9 +22,10 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
-from coord.cli.output.transitions import OUTAGES, Transition, format_movement, percentile
+from coord.cli.output.transitions import Transition, format_movement
 from coord.cli.rpc.endpoints import connect
 from coord.core.serving import SuccessorState
+from coord.core.slo import OUTAGE_NAMES, percentile
 
 RETAINED = 200
 """Transitions that the cluster retains per group. The percentiles cover all of them."""
@@ -121,12 +122,12 @@ def _format_restarts(restarts: Sequence[types_pb2.Restart]) -> Iterator[str]:
 def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]:
     starting = transition.successor_state == SuccessorState.STARTING
     total = "-" if starting else _format_exact_ms(transition.total)
-    late = transition.cause in OUTAGES and 0 < objective_ms < milliseconds(transition.total)
+    late = transition.cause in OUTAGE_NAMES and 0 < objective_ms < milliseconds(transition.total)
     return [
         format_time(transition.at),
         transition.group,
         format_movement(transition),
-        Cell(transition.cause, WARN if transition.cause in OUTAGES else ""),
+        Cell(transition.cause, WARN if transition.cause in OUTAGE_NAMES else ""),
         _format_exact_ms(transition.detect),
         _format_exact_ms(transition.decide),
         _format_ack(transition),
@@ -165,8 +166,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         and transition.successor_state != SuccessorState.STARTING
         and transition.cause != "vacant"
     ]
-    outages = [transition for transition in completed if transition.cause in OUTAGES]
-    planned = [transition for transition in completed if transition.cause not in OUTAGES]
+    outages = [transition for transition in completed if transition.cause in OUTAGE_NAMES]
+    planned = [transition for transition in completed if transition.cause not in OUTAGE_NAMES]
     for some, kind in ((outages, "failover"), (planned, "planned change")):
         if delays := sorted(milliseconds(transition.total) for transition in some):
             parts = [

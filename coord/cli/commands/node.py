@@ -35,7 +35,7 @@ def list_nodes(settings: CliSettings) -> None:
     """
     response = connect(settings).call(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
     if settings.as_json:
-        for part in ("cluster_name", "groups", "warnings", "violations"):
+        for part in ("cluster_name", "groups", "warnings", "warning_details", "violations"):
             response.ClearField(part)
     settings.show(response, format_nodes)
 

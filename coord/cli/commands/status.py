@@ -125,8 +125,8 @@ def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, s
         f"invariant violated: {violation}; see: coordctl verify"
         for violation in response.violations
     ]
-    staleness = staleness_of(response)  # `CliSettings.show` prints its message.
-    warnings = [text for text in response.warnings if not staleness or text != staleness.message]
+    # A stale response says so in its first warning, which `CliSettings.show` prints.
+    warnings = response.warnings[1:] if staleness_of(response) else response.warnings
     omitted = len(warnings) - MAX_WARNINGS
     return [
         *((BAD, message) for message in urgent),

@@ -13,6 +13,7 @@ from coord.tls import pem
 from coord.tls.names import CLIENT_URI
 from coord.wire.certificates import NAMED_MAX, client_warnings, describe_client
 from coord.wire.conditions import assess_cluster
+from coord.wire.warnings import add_warnings
 
 ISSUERS = {"ca": "the CA of ", "chain": "an intermediate of "}
 
@@ -35,8 +36,8 @@ def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles 
     ]
     response.client_certificates.extend(own)
     response.client_certificates.sort(key=lambda one: one.expires.seconds)
-    if warnings := client_warnings(own, SystemClock().wall_ms() / 1000):
-        response.warnings.extend(warnings)
+    if warnings := list(client_warnings(own, SystemClock().wall_ms() / 1000)):
+        add_warnings(response, warnings)
         response.condition = assess_cluster(response)
 
 

@@ -6,8 +6,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.output.render import BAD, GOOD, WARN, colorize, format_time_of_day, pluralize
-from coord.cli.output.transitions import OUTAGES, format_cause, format_delay, format_movement
+from coord.cli.output.transitions import format_cause, format_delay, format_movement
 from coord.core.serving import SlotState, SuccessorState
+from coord.core.slo import OUTAGE_NAMES
 from coord.system import SystemClock
 from coord.wire.conditions import NOT_SERVING, describe_not_serving, is_served
 
@@ -53,7 +54,7 @@ class ChangeFormatter:
                     transition.group, colorize(f"{new_owner} has taken over{took}", GOOD)
                 )
             return
-        colour = BAD if transition.cause in OUTAGES else ""
+        colour = BAD if transition.cause in OUTAGE_NAMES else ""
         parts = [colorize(format_movement(transition), colour, bold=True)]
         if transition.moves and transition.moves[0].new_owner:
             parts.append(f"term {transition.moves[0].term}")
@@ -136,9 +137,9 @@ def _format_state_changes(
 ) -> Iterator[str]:
     """One line per owner. The transition's own line says when a new owner begins to serve."""
     known = describe_not_serving(before)
-    for line in describe_not_serving(slots):
-        if line not in known:
-            yield colorize(line, BAD)
+    for warning in describe_not_serving(slots):
+        if warning not in known:
+            yield colorize(warning.message, BAD)
     recovered = {
         slot.owner
         for previous, slot in zip(before, slots, strict=True)

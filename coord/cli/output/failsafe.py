@@ -13,6 +13,7 @@ from coord.cli.output.render import (
     table,
     wrap,
 )
+from coord.core.warnings import GroupCode
 
 ANSWERS = {
     "ready": Cell("yes", GOOD),
@@ -22,6 +23,7 @@ ANSWERS = {
     "off": Cell("no: turning off"),
 }
 NORMAL_STATES = ("primary", "reachable", "unknown")
+CODES_WITH_REASON = (GroupCode.FAILSAFE_EXPOSED.name, GroupCode.FAILSAFE_WAIT.name)
 
 
 def format_failsafe_table(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
@@ -56,7 +58,7 @@ def format_failsafe_details(group: types_pb2.Group) -> Iterator[str]:
         )
     elif status.state == "unknown":
         text = status.reason
-    elif any(status.reason in warning for warning in group.warnings):
+    elif any(warning.code in CODES_WITH_REASON for warning in group.warning_details):
         text = "would not survive an outage of the nodes (see the warning above)"
     else:
         text = f"would not survive an outage of the nodes: {status.reason}"

@@ -1,16 +1,12 @@
 """Format transitions (owners, cause, delay) for history, watch, switchover and drain."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from coord.api.v1 import types_pb2
 from coord.cli.output.render import GOOD, WARN, Cell, format_duration, table
 from coord.core.serving import SuccessorState
-from coord.core.slo import OUTAGE_NAMES
 
 Transition = types_pb2.Transition
-
-OUTAGES = frozenset(OUTAGE_NAMES)
-"""The causes of unplanned failovers."""
 
 
 def format_movement(transition: Transition) -> str:
@@ -59,9 +55,3 @@ def format_candidates(
     ]
     empty = ["No candidates: no other member has joined the group."]
     return table(["CANDIDATE", "ELIGIBLE", "REASON"], rows) if rows else iter(empty)
-
-
-def percentile(sorted_values: Sequence[float], percent: int) -> float:
-    """The smallest value that `percent` of all values do not exceed (nearest rank)."""
-    rank = -(-len(sorted_values) * percent // 100)
-    return sorted_values[max(0, rank - 1)]

@@ -6,10 +6,10 @@ from contextlib import suppress
 
 from coord.client.lease.ownership import Ownership
 from coord.client.runtime.timers import last_interruption
+from coord.core.warnings import MemberCode, StatusWarning
 from coord.interfaces import Clock
 from coord.system.host_clock import PauseMeter
 from coord.system.logqueue import sdk_logger
-from coord.wire.diagnostics import HOST_CLOCK_FAILS
 
 log = sdk_logger("coord.client")
 
@@ -23,7 +23,7 @@ class PauseMonitor:
         self._name, self._clock, self._ownership, self._renew = name, clock, ownership, renew
         self._loop = asyncio.get_running_loop()
         self._meter: PauseMeter | None = getattr(clock, "pauses", None)
-        self._warning = ""
+        self._warning: StatusWarning | None = None
         if self._meter is not None:
             self._meter.leases[ownership.left_ms] = self._wake
 
@@ -35,19 +35,20 @@ class PauseMonitor:
         """See `HostClock.lag_ms`."""
         return self._meter.clock.lag_ms() if self._meter else 0
 
-    def check_clock(self) -> str:
+    def check_clock(self) -> StatusWarning | None:
         """Returns the warning for operators, if there is one, and logs its start and end."""
         if self._meter is None:
-            return ""
+            return None
         failure = self._meter.clock.failure()
         if failure and not self._warning:
-            self._warning = (
-                f"{HOST_CLOCK_FAILS} ({self._meter.clock.name}: {failure}), so a pause of the VM "
-                f"goes unnoticed; repair it, or choose another one with host_clock"
+            self._warning = MemberCode.HOST_CLOCK_FAILS(
+                "the host clock keeps failing",
+                f" ({self._meter.clock.name}: {failure}), so a pause of the VM "
+                f"goes unnoticed; repair it, or choose another one with host_clock",
             )
             log.warning("%s: %s", self._name, self._warning)
         elif self._warning and not failure:
-            self._warning = ""
+            self._warning = None
             log.warning("%s: the host clock works again", self._name)
         return self._warning
 

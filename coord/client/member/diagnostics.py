@@ -6,12 +6,14 @@ sent again through another node or stream, because a node of an earlier release 
 """
 
 from coord.api.v1 import member_pb2, types_pb2
+from coord.core.warnings import StatusWarning
+from coord.wire.warnings import add_warnings, warnings_of
 
 
 class DiagnosticsSender:
     def __init__(self) -> None:
         self._diagnostics: types_pb2.Diagnostics | None = None
-        self._warning = ""
+        self._warning: StatusWarning | None = None
         self._session = b""
         self._route = ("", 0)
         """The node and the Raft term of the last acknowledgement."""
@@ -23,8 +25,8 @@ class DiagnosticsSender:
         self._diagnostics = diagnostics
         self.send_again()
 
-    def set_warning(self, warning: str) -> None:
-        """The SDK's own, beside those of `set`. Empty: none."""
+    def set_warning(self, warning: StatusWarning | None) -> None:
+        """The SDK's own, beside those of `set`."""
         if warning != self._warning:
             self._warning = warning
             self.set(self._diagnostics or types_pb2.Diagnostics())
@@ -41,7 +43,8 @@ class DiagnosticsSender:
         if not self._delivered:
             beat.diagnostics.CopyFrom(self._diagnostics)
             if self._warning:
-                beat.diagnostics.warnings.insert(0, self._warning)
+                del beat.diagnostics.warnings[:], beat.diagnostics.warning_details[:]
+                add_warnings(beat.diagnostics, [self._warning, *warnings_of(self._diagnostics)])
             if self._first is None:
                 self._first = beat.sequence
 

@@ -1,5 +1,6 @@
 """Whether a group in failsafe mode would survive an outage, for status output and metrics."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -7,6 +8,7 @@ from coord.core import failsafe
 from coord.core.ids import MemberId
 from coord.core.planning.view import View
 from coord.core.state import Failsafe, Group, Session, State, Successor
+from coord.core.warnings import ClusterCode, StatusWarning
 
 END_RESTORE_WAIT = (
     "if all primaries of the old cluster have certainly stopped, run: coordctl backup end-wait"
@@ -153,22 +155,21 @@ def _describe_wait(state: State, group: Group, record: Failsafe, left_ms: int) -
     return f"{text}; or, to choose the next primary, {first}{failover}"
 
 
-def list_restore_waits(state: State) -> list[str]:
+def list_restore_waits(state: State) -> Iterator[StatusWarning]:
     """The waits after a restore that belong to no existing group."""
-    waits = []
     if state.quiet_ms:
-        waits.append(
-            f"{state.loss}: nothing is granted for {format_wait(state.quiet_ms)} from "
-            f"the current leader's election; {END_RESTORE_WAIT}"
+        yield ClusterCode.RESTORE_WAIT(
+            f"{state.loss}: nothing is granted for {format_wait(state.quiet_ms)}",
+            f" from the current leader's election; {END_RESTORE_WAIT}",
         )
     for name, group in sorted(state.awaited.items())[:AWAITED_LISTED]:
         wait = format_wait(group.failsafe.former_wait_ms if group.failsafe else 0)
-        waits.append(
-            f"{name}: if this group is created, it waits for a primary from before the restore, "
-            f"which may be running in failsafe mode for {wait} from the current leader's election; "
-            f"if that has certainly stopped, run: coordctl group end-wait {name}"
+        yield ClusterCode.GROUP_AWAITED(
+            f"{name}: if this group is created, it waits for a primary from before the restore",
+            f", which may be running in failsafe mode for {wait} from the current leader's "
+            f"election; if that has certainly stopped, run: coordctl group end-wait {name}",
+            group=name,
         )
-    return waits
 
 
 def format_wait(ms: int) -> str:

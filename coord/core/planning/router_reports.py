@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, drain_timeout_ms
 from coord.core.ids import GroupName, Handle, MonoMs, Term
 from coord.core.state import Group
+from coord.core.warnings import StatusWarning
 
 PRIMARY, STANDBYS, OWNERS = "primary", "standbys", "owners"
 WITHDRAWAL_MS = 3_000
@@ -23,7 +24,7 @@ class RouterReport:
     to: str | None = None
     """None: it has not reported to this leader. Empty: it sends no status."""
     sessions: bool = False
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[StatusWarning, ...] = ()
     holding_since: tuple[Term, MonoMs] | None = None
     """Its first report in this term that it holds callers although a member would serve them."""
     offered: frozenset[Handle] = frozenset()

@@ -3,6 +3,7 @@
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -13,14 +14,15 @@ from coord.config.timing import DRIFT_MIN_PPM
 from coord.core.commands import Configure, ConfiguredGroup
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.configure import longest_lease
-from coord.core.ids import NodeName
 from coord.core.levels import CONFIGURE_LEVEL
 from coord.core.spec import LEASE_MIN_MS, LONGEST_MS
 from coord.core.state import Settings
+from coord.core.warnings import ClusterCode, StatusWarning
 from coord.errors import Conflict, InvalidArgument
 from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
+from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
@@ -161,20 +163,20 @@ def cluster_config(coordinator: Coordinator, *, with_leases: bool) -> ClusterCon
     )
 
 
-def config_warnings(coordinator: Coordinator) -> list[str]:
+def config_warnings(coordinator: Coordinator) -> Iterator[StatusWarning]:
     """The differences that the nodes have found in their files, each once."""
     nodes: dict[str, list[str]] = {}
     for report in sorted(_live_reports(coordinator), key=lambda report: report.node):
         for warning in report.config_warnings:
             nodes.setdefault(warning, []).append(report.node)
-    return [f"configuration of {', '.join(names)}: {warning}" for warning, names in nodes.items()]
+    for text, names in nodes.items():
+        yield ClusterCode.CONFIG_NOT_IN_EFFECT(
+            f"the configuration of {', '.join(names)} is not in effect",
+            message=f"configuration of {', '.join(names)}: {text}",
+            node="" if names[1:] else names[0],
+        )
 
 
 def _live_reports(coordinator: Coordinator) -> list[peer_pb2.NodeReport]:
-    silent_ms = coordinator.nodes_silent_ms()
-    return [
-        report
-        for report in coordinator.nodes()
-        if report.node == coordinator.name
-        or 0 <= silent_ms.get(NodeName(report.node), -1) <= SILENT_MS
-    ]
+    live = {coordinator.name, *recent_reports(coordinator, SILENT_MS)}
+    return [report for report in coordinator.nodes() if report.node in live]

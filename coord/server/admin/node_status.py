@@ -11,7 +11,6 @@ from coord.node.cluster_clock import clock_offset_ms
 from coord.node.disk_warnings import disk_warnings
 from coord.node.interface import Coordinator
 from coord.node.state_check import divergences, explain
-from coord.server.admin.certificates import expiry_to_proto
 from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_to_proto
 
@@ -73,7 +72,7 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         journal_bytes=report.journal_bytes,
         free_bytes=report.free_bytes,
         sync=duration_to_proto(max(report.sync_ms, report.sync_running_ms)),
-        disk_warnings=disk_warnings(report).values(),
+        disk_warnings=[warning.message for warning in disk_warnings(report)],
         stalls=report.stalls,
         worst_stall=duration_to_proto(report.worst_stall_ms),
         streams=report.streams,
@@ -84,9 +83,10 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         state_digest=checkpoint.digest.hex(),
         state_index=checkpoint.index,
         waiting_for=report.waiting_for,
-        certificates_expire=expiry_to_proto(report),
         certificate_problem=report.certificate_problem,
     )
+    for kind, end_s in report.certificates_expire_s.items():
+        node.certificates_expire[kind].seconds = end_s
     if (offset_ms := clock_offset_ms(report)) is not None:
         node.clock_offset.FromMilliseconds(offset_ms)
     return node

@@ -5,7 +5,7 @@
 import asyncio
 import heapq
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from itertools import islice
 from typing import Final
 
@@ -21,17 +21,19 @@ from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, wh
 from coord.core.planning.router_reports import PRIMARY
 from coord.core.serving import owner_serves, slot_state
 from coord.core.state import Group, State
+from coord.core.warnings import ClusterCode, StatusWarning
 from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
 from coord.node.client_certificates import client_certificates
 from coord.node.interface import Coordinator, MemberFacts
-from coord.server.admin.certificates import certificate_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.diagnostics import add_diagnostics
 from coord.server.admin.drills import recorded_drills
 from coord.server.admin.failsafe import failsafe_to_proto
 from coord.server.admin.node_status import find_divergences, nodes_to_proto
 from coord.server.admin.warnings import (
+    Warnings,
+    certificate_warnings,
     cluster_warnings,
     describe_rollback,
     group_warnings,
@@ -48,11 +50,13 @@ from coord.wire.api import (
     duration_to_proto,
     member_to_proto,
     transition_to_proto,
+    verdict_to_proto,
 )
 from coord.wire.conditions import Condition, assess_cluster, assess_group, describe_not_serving
 from coord.wire.replication import encode_replication
 from coord.wire.restarts import restart_to_proto
 from coord.wire.schedule import appointments_to_proto
+from coord.wire.warnings import add_warnings, warnings_of
 
 DEFAULT_LIMIT: Final = 100
 """Entries returned if the request sets no limit."""
@@ -93,24 +97,25 @@ class Queries:
         groups = await self._all_groups(call.staleness)
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
-        timing = self._timing_monitor.to_proto() if self._timing_monitor else None
+        timing, too_slow = self._timing_monitor.evaluate() if self._timing_monitor else (None, [])
         any_failsafe = any(group.HasField("failsafe") for group in groups)
-        warnings = cluster_warnings(nodes, quorum=quorum, any_failsafe=any_failsafe)
+        reports = (*coordinator.nodes(), *coordinator.waiting_nodes())
+        warnings = list(cluster_warnings(nodes, reports, quorum=quorum, any_failsafe=any_failsafe))
         clients = client_certificates(coordinator)
         warnings += certificate_warnings(nodes, clients, coordinator.cluster_clock.now_ms())
         if call.staleness is None:
-            warnings += timing.broken if timing else []
-            warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
+            warnings += too_slow
+            async for one in _in_steps(one for group in groups for one in warnings_of(group)):
+                warnings.append(one._replace(message=f"{one.group}: {one.message}"))
             warnings += list_restore_waits(coordinator.state)
             warnings += config_warnings(coordinator)
         else:
-            warnings.insert(0, call.staleness.message)
+            warnings.insert(0, _stale_warning(call.staleness))
         response = admin_pb2.GetStatusResponse(
             header=self._headers.now(),
             cluster_name=coordinator.state.settings.cluster_name,
             nodes=nodes,
             groups=groups,
-            warnings=warnings,
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
@@ -119,8 +124,13 @@ class Queries:
         )
         if rollback := describe_rollback(coordinator.state, coordinator.cluster_clock.age_ms):
             response.rollback = rollback
-            listed = response.violations if coordinator.state.quiet_ms else response.warnings
-            listed.insert(bool(call.staleness), rollback)
+            if coordinator.state.quiet_ms:
+                response.violations.insert(bool(call.staleness), rollback)
+            else:
+                warning = ClusterCode.ROLLED_BACK("all nodes were rolled back", message=rollback)
+                warnings.insert(bool(call.staleness), warning)
+        async for warning in _in_steps(warnings):
+            add_warnings(response, [warning])
         response.condition = Condition.UNKNOWN if call.staleness else assess_cluster(response)
         return response
 
@@ -163,11 +173,11 @@ class Queries:
         if status := failsafe_to_proto(self._coordinator, group, now_ms, stale=bool(staleness)):
             message.failsafe.CopyFrom(status)
         if staleness is None:
-            message.warnings.extend(self._group_warnings(group, message, now_ms))
+            add_warnings(message, self._group_warnings(group, message, now_ms), group=group.name)
             self._add_router_reports(group, message)
         else:
             # The other warnings may no longer be true, and their remedies need a majority.
-            message.warnings.append(staleness.message)
+            add_warnings(message, [_stale_warning(staleness)], group=group.name)
         handover = not count_without_primary(state, group, self._coordinator.cluster_clock.age_ms)
         message.condition, message.summary = assess_group(message, staleness, handover=handover)
         return message
@@ -180,17 +190,18 @@ class Queries:
             for router in message.routers:
                 if (to := reports[router.id].to) is not None:
                     router.to = to or PRIMARY
-            message.warnings.extend(router_warnings(reports))
+            add_warnings(message, router_warnings(reports), group=group.name)
 
-    def _group_warnings(self, group: Group, message: types_pb2.Group, now_ms: int) -> list[str]:
+    def _group_warnings(self, group: Group, message: types_pb2.Group, now_ms: int) -> Warnings:
         state, proposal = self._coordinator.state, ""
         vacant = any(slot.owner == NO_SESSION for slot in group.slots)
         # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
         timeline = self._coordinator.cluster_clock.timeline
-        not_serving = [] if group.deleting else describe_not_serving(message.slots)
-        return not_serving[:NOT_SERVING_MAX] + group_warnings(
+        if not group.deleting:
+            yield from describe_not_serving(message.slots)[:NOT_SERVING_MAX]
+        yield from group_warnings(
             state, group, message.members, now_ms, proposal, message.failsafe, timeline
         )
 
@@ -227,10 +238,7 @@ class Queries:
         return admin_pb2.ExplainResponse(
             header=self._headers.now(),
             summary=explanation.summary,
-            verdicts=[
-                types_pb2.Verdict(member=v.member, accepted=v.accepted, reason=v.reason)
-                for v in explanation.verdicts
-            ],
+            verdicts=map(verdict_to_proto, explanation.verdicts),
             successor=explanation.successor,
             worst_delay=duration_to_proto(explanation.worst_delay_ms),
         )
@@ -278,6 +286,18 @@ class Queries:
             find_group(state, request.group)
         drills = recorded_drills(state, request.group)
         return admin_pb2.ListDrillsResponse(header=self._headers.now(), drills=drills)
+
+
+async def _in_steps(warnings: Iterable[StatusWarning]) -> AsyncIterator[StatusWarning]:
+    """Each of thousands of groups may have some, and heartbeats must not wait for them."""
+    for number, warning in enumerate(warnings, 1):
+        yield warning
+        if number % ITEMS_PER_STEP == 0:
+            await asyncio.sleep(0)
+
+
+def _stale_warning(staleness: types_pb2.Staleness) -> StatusWarning:
+    return ClusterCode.STALE("this answer may be out of date", message=staleness.message)
 
 
 def find_group(state: State, name: str) -> Group:

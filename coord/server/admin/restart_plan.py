@@ -12,9 +12,10 @@ from coord.core.replication import ReplicationState
 from coord.core.restarts import MEMBERS_MAX, RestartMethod, RestartOptions, RestartStep
 from coord.core.serving import SlotState, slot_state
 from coord.core.state import Cause
+from coord.core.warnings import DatabaseCode
 from coord.errors import Conflict, NotFound, Unavailable
 from coord.node.interface import Coordinator
-from coord.wire.diagnostics import WOULD_NOT_START
+from coord.wire.warnings import warnings_of
 
 NO_SUCCESSOR: Final = "no other member can take over, so nothing serves until it is back"
 ONLY_STANDBY: Final = 'it is the only standby under "strict", so commits wait until it is back'
@@ -188,8 +189,8 @@ class GroupSurvey:
         return (facts and facts.diagnostics) or types_pb2.Diagnostics()
 
     def _why_unstartable(self, member: MemberId) -> str:
-        warnings = self._diagnostics(member).warnings
-        return next((f"{member}: {w}" for w in warnings if w.startswith(WOULD_NOT_START)), "")
+        warnings, code = warnings_of(self._diagnostics(member)), DatabaseCode.WOULD_NOT_START.name
+        return next((f"{member}: {one.message}" for one in warnings if one.code == code), "")
 
     def _pending_now(self, member: MemberId) -> list[types_pb2.PendingSetting]:
         """Raises Unavailable if they are unknown, unless the member's program does not work."""

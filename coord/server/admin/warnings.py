@@ -1,12 +1,12 @@
-"""The warnings in status output, as complete messages, most urgent first.
+"""The warnings in status output, most urgent first.
 
 They are pure functions of the state and the leader's view of the members. The CLI, the dashboard
-and alerts all show these same messages, so the rules exist once.
+and alerts all show these same warnings, so the rules exist once.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from coord.api.v1 import types_pb2
 from coord.core import failsafe, locks
@@ -17,9 +17,13 @@ from coord.core.planning.failsafe_status import Readiness, list_unregistered
 from coord.core.planning.router_reports import RouterReport
 from coord.core.slo import last_failover
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
+from coord.core.warnings import ClusterCode, GroupCode, RouterCode, StatusWarning
+from coord.node.disk_warnings import disk_warnings
 from coord.server.admin.diagnostics import diagnostic_warnings
 from coord.server.admin.drills import recorded_drills
+from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_from_proto
+from coord.wire.certificates import client_warnings, node_warnings
 
 LAG_MAX: Final = 1_000
 """In log entries. A healthy node is only a few behind."""
@@ -31,6 +35,8 @@ ROLLBACK_SHOWN_MS: Final = 24 * 3_600_000
 NAMED_MAX: Final = 4
 """Members with a warning each of one kind. `explain` lists all."""
 
+Warnings: TypeAlias = Iterator[StatusWarning]
+
 
 def group_warnings(
     state: State,
@@ -40,13 +46,17 @@ def group_warnings(
     proposal: str = "",
     failsafe_status: types_pb2.FailsafeStatus | None = None,
     timeline: Timeline = WITHOUT_STEPS,
-) -> list[str]:
+) -> Warnings:
     """Warnings for one group. `members` include the leader's facts. `proposal`: the planner's
     suggestion for a slot that it must not grant automatically."""
     status = failsafe_status or types_pb2.FailsafeStatus()
-    waiting = [status.reason] if status.state == Readiness.WAITING else []
+    wait = status.reason if status.state == Readiness.WAITING else ""
+    if wait:
+        yield GroupCode.FAILSAFE_WAIT("waiting for a former primary", message=wait)
+    elif group.deleting:
+        yield GroupCode.DELETING("being deleted", ": its owners were asked to release")
     if group.deleting:
-        return waiting or ["being deleted: its owners were asked to release"]
+        return
     age_ms = partial(timeline.age_ms, now_ms=WallMs(wall_ms))
     recent = recent_failovers(state, group, age_ms)
     if group.lock:
@@ -54,38 +64,36 @@ def group_warnings(
     else:
         vacancy = _vacancy_warnings(state, group, recent, proposal)
     members = [member for member in members if not member.lock]
-    if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
-        vacancy = []  # The old primary may still be running, and other remedies would be refused.
-    warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
-    warnings += _address_warnings(group, members)
-    warnings += _standby_warnings(members)
-    warnings += _passed_over_warnings(state, group, age_ms)
-    warnings += _failsafe_warnings(state, group, status, wall_ms)
+    # During a wait, the old primary may still be running, and other remedies would be refused.
+    if not wait or state.quiet_ms or group.heirs == UNKNOWN_HEIRS:
+        yield from (one for one in vacancy if one.message != wait)  # The proposal may repeat it.
+    yield from _address_warnings(group, members)
+    yield from _standby_warnings(members)
+    yield from _passed_over_warnings(state, group, age_ms)
+    yield from _failsafe_warnings(state, group, status, wall_ms)
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
-        warnings.append(f"paused{why}: no automatic transition{until}")
-    warnings += _health_warnings(members)
-    warnings += diagnostic_warnings(members)
-    warnings += [] if group.lock else _objective_warnings(state, group)
-    warnings += _drill_warnings(state, group, wall_ms)
-    return warnings
+        yield GroupCode.PAUSED(f"paused{why}", f": no automatic transition{until}")
+    yield from _health_warnings(members)
+    yield from diagnostic_warnings(members)
+    yield from _objective_warnings(state, group)
+    yield from _drill_warnings(state, group, wall_ms)
 
 
-def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) -> list[str]:
+def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) -> Warnings:
     """Slots without an owner, and why they stay vacant. `recent` counts failovers."""
     vacant = [slot for slot in group.slots if slot.owner == NO_SESSION]
-    warnings = []
     if vacant and state.quiet_ms:
-        wait_s = state.quiet_ms // 1000
-        warnings.append(
-            f"no primary yet: {state.loss}, and the lost cluster's leases must expire "
-            f"first ({wait_s} s from the current leader's election)"
+        yield GroupCode.OLD_LEASES_WAIT(
+            "no primary yet",
+            f": {state.loss}, and the lost cluster's leases must expire first "
+            f"({state.quiet_ms // 1000} s from the current leader's election)",
         )
         if group.heirs == UNKNOWN_HEIRS:
-            warnings.append(
-                f"after that, name the member that was primary last: "
-                f"coordctl failover {group.name} --to MEMBER"
+            yield GroupCode.LAST_PRIMARY_UNKNOWN(
+                "after that, name the member that was primary last",
+                f": coordctl failover {group.name} --to MEMBER",
             )
     elif vacant:
         summary = "no primary"
@@ -93,148 +101,141 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
             summary = f"{len(vacant)} of {len(group.slots)} slots have no owner"
         since = next((slot for slot in vacant if slot.term), None)
         if since is None:
-            warnings.append(f"{summary} yet: no eligible member has joined")
+            yield GroupCode.NO_PRIMARY_YET(f"{summary} yet", ": no eligible member has joined")
         else:
-            cause = since.vacant_cause.name.lower()
-            warnings.append(f"{summary} since {since.last_member or 'the last one'} left ({cause})")
+            last, cause = since.last_member or "the last one", since.vacant_cause.name.lower()
+            yield GroupCode.NO_PRIMARY(f"{summary} since {last} left ({cause})")
         if proposal:
-            warnings.append(proposal)
+            yield GroupCode.OPERATOR_NEEDED("no automatic failover", message=proposal)
         elif group.spec.failover == FailoverMode.MANUAL:
             command = failover_command(group, group.slots.index(vacant[0]))
-            warnings.append(f"failover is manual; choose with: {command}")
+            yield GroupCode.OPERATOR_NEEDED("failover is manual", f"; choose with: {command}")
     limit, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
     if recent >= limit > 0:
-        warnings.append(
-            f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's "
-            f"limit: the next one waits for an operator"
+        yield GroupCode.FAILOVER_LIMIT(
+            f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's limit",
+            ": the next one waits for an operator",
         )
-    return warnings
 
 
-def _lock_warnings(state: State, group: Group, proposal: str) -> list[str]:
+def _lock_warnings(state: State, group: Group, proposal: str) -> Warnings:
     """Why a lock that nobody holds cannot be acquired."""
     if state.quiet_ms:
-        return ["not granted yet: after a restore, the lost cluster's leases must expire first"]
+        why = ": after a restore, the lost cluster's leases must expire first"
+        yield GroupCode.OLD_LEASES_WAIT("not granted yet", why)
+        return
     for index, slot in enumerate(group.slots):
         if slot.owner == NO_SESSION and locks.awaits_operator(group, slot.vacant_cause):
-            remedy = (
-                proposal
-                if state.members[group.name]
-                else f"start a caller that waits, then run: {failover_command(group, index)}"
-            )
-            return [f"{slot.last_member} lost the lock, and failover is manual; {remedy}"]
-    return []
+            if not state.members[group.name]:
+                proposal = f"start a caller that waits, then run: {failover_command(group, index)}"
+            summary = f"{slot.last_member} lost the lock, and failover is manual"
+            yield GroupCode.OPERATOR_NEEDED(summary, f"; {proposal}")
+            return
 
 
-def router_warnings(reports: Mapping[str, RouterReport]) -> list[str]:
+def router_warnings(reports: Mapping[str, RouterReport]) -> Warnings:
     """Only a repeated report of holding counts: a single one may be from the end of a move."""
-    holding = [
-        f"router {id} holds callers although a member serves; see the router's log"
-        for id, report in reports.items()
-        if report.holding_since and report.heard_ms - report.holding_since[1] >= HOLDING_MS
-    ]
-    return holding + [
-        f"router {id} reports a problem: {text}"
-        for id, report in reports.items()
-        for text in report.warnings
-    ]
+    for id, report in reports.items():
+        if report.holding_since and report.heard_ms - report.holding_since[1] >= HOLDING_MS:
+            summary = f"router {id} holds callers although a member serves"
+            yield RouterCode.ROUTER_HOLDING(summary, "; see the router's log", router=id)
+    for id, report in reports.items():
+        summary = f"router {id} reports a problem"
+        for one in report.warnings:
+            yield StatusWarning(one.code, summary, f"{summary}: {one.message}", router=id)
 
 
-def _address_warnings(group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
+def _address_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
     """Includes standbys, so that the fault is found before a failover."""
     lacking = [member for member in members if group.routers and member.role and not member.address]
     lacking.sort(key=lambda member: not member.slots)
-    return [
-        f"{member.id} has no address, so routers cannot send requests to it; set `address` in its "
-        f"Member or agent.toml"
-        for member in lacking[:NAMED_MAX]
-    ]
+    for member in lacking[:NAMED_MAX]:
+        yield GroupCode.NO_ADDRESS(
+            f"{member.id} has no address, so routers cannot send requests to it",
+            "; set `address` in its Member or agent.toml",
+            member=member.id,
+        )
 
 
-def _standby_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
+def _standby_warnings(members: Sequence[types_pb2.Member]) -> Warnings:
     """Warns if no standby can take over, or if all share the primary's zone."""
     owners = [member for member in members if member.slots]
-    if not owners:
-        return []
     standbys = [member for member in members if member.role and not member.ineligible]
-    if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
-        return ["no standby is eligible: if the primary fails, no member takes over"]
     zones = {member.zone for member in [*owners, *standbys]}
-    if len(zones) == 1 and "" not in zones:
-        return [f"all eligible members are in zone {zones.pop()}: its loss takes the group down"]
-    return []
+    if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
+        summary = "no standby is eligible"
+        yield GroupCode.NO_STANDBY(summary, ": if the primary fails, no member takes over")
+    elif owners and len(zones) == 1 and "" not in zones:
+        summary = f"all eligible members are in zone {zones.pop()}"
+        yield GroupCode.SINGLE_ZONE(summary, ": its loss takes the group down")
 
 
-def _passed_over_warnings(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> list[str]:
+def _passed_over_warnings(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> Warnings:
     """Members that did not begin to serve, for as long as others are preferred because of that."""
     passed_over = [
         member.id
         for member in state.members.get(group.name, {}).values()
         if member.passed_over_ms and age_ms(member.passed_over_at_ms) < member.passed_over_ms
     ]
-    warnings = []
     for member in passed_over[:NAMED_MAX]:
         causes = (
             transition.evidence or transition.cause.name.lower()
             for transition in reversed(state.history.get(group.name, ()))
             if any(move.old == member for move in transition.moves)
         )
-        warnings.append(f"{member} lost its slot before it served: {next(causes, 'cause unknown')}")
-    return warnings
+        why = f": {next(causes, 'cause unknown')}"
+        yield GroupCode.PASSED_OVER(f"{member} lost its slot before it served", why, member=member)
 
 
 def _failsafe_warnings(
     state: State, group: Group, status: types_pb2.FailsafeStatus, wall_ms: int
-) -> list[str]:
+) -> Warnings:
     """A group without a primary has a warning for that already."""
-    owner, warnings = state.owner_of(group.name), []
+    owner = state.owner_of(group.name)
     if owner is not None and status.state == Readiness.EXPOSED:
-        warnings.append(f"would not survive an outage of the nodes: {status.reason}")
+        summary = "would not survive an outage of the nodes"
+        yield GroupCode.FAILSAFE_EXPOSED(summary, f": {status.reason}")
     others = [s for s in list_unregistered(state, group, wall_ms) if s is not owner]
-    return warnings + [
-        f"{session.member} is not eligible: {failsafe.why_ineligible(state, session)}"
-        for session in others[:NAMED_MAX]
-    ]
+    for session in others[:NAMED_MAX]:
+        member, why = session.member, f": {failsafe.why_ineligible(state, session)}"
+        yield GroupCode.FAILSAFE_UNREGISTERED(f"{member} is not eligible", why, member=member)
 
 
-def _health_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
-    labels = {types_pb2.HEALTH_DEGRADED: "degraded", types_pb2.HEALTH_FAILED: "failed"}
-    return [
-        f"{member.id} reports itself {labels[member.health]}"
-        f"{': ' + member.detail if member.detail else ''}"
-        for member in members
-        if member.health in labels
-    ] + [
-        f"{member.id} is unfit: {member.unfit}"
-        for member in members
-        if member.unfit and member.health != types_pb2.HEALTH_FAILED
-    ]
+def _health_warnings(members: Sequence[types_pb2.Member]) -> Warnings:
+    for one in members:
+        why = one.detail and f": {one.detail}"
+        if one.health == types_pb2.HEALTH_DEGRADED:
+            yield GroupCode.MEMBER_DEGRADED(f"{one.id} reports itself degraded", why, member=one.id)
+        elif one.health == types_pb2.HEALTH_FAILED:
+            yield GroupCode.MEMBER_FAILED(f"{one.id} reports itself failed", why, member=one.id)
+    for one in members:
+        if one.unfit and one.health != types_pb2.HEALTH_FAILED:
+            yield GroupCode.MEMBER_UNFIT(f"{one.id} is unfit", f": {one.unfit}", member=one.id)
 
 
-def _objective_warnings(state: State, group: Group) -> list[str]:
+def _objective_warnings(state: State, group: Group) -> Warnings:
     """Considers only the last failover, since older ones may have had other settings."""
-    last = last_failover(state.history.get(group.name, ()))
-    if last is not None and last.unserved_ms and group.spec.objective_ms:
-        return ["the last failover missed the objective: its successor never served"]
-    if last is None or not 0 < group.spec.objective_ms < last.delay_ms:
-        return []
-    return [
-        f"the last failover took {last.delay_ms} ms, above the objective of "
-        f"{group.spec.objective_ms} ms"
-    ]
+    last, limit_ms = last_failover(state.history.get(group.name, ())), group.spec.objective_ms
+    if group.lock or last is None or not limit_ms:
+        return
+    if last.unserved_ms:
+        summary = "the last failover missed the objective"
+        yield GroupCode.OBJECTIVE_MISSED(summary, ": its successor never served")
+    elif last.delay_ms > limit_ms:
+        summary = f"the last failover took {last.delay_ms} ms, above the objective of {limit_ms} ms"
+        yield GroupCode.OBJECTIVE_MISSED(summary)
 
 
-def _drill_warnings(state: State, group: Group, wall_ms: int) -> list[str]:
-    every_ms = group.spec.drill_every_ms
-    if not every_ms:
-        return []
+def _drill_warnings(state: State, group: Group, wall_ms: int) -> Warnings:
+    if not group.spec.drill_every_ms:
+        return
     drill = next((drill for drill in recorded_drills(state, group.name) if drill.passed), None)
     since_ms = group.created_at_ms if drill is None else drill.at.ToMilliseconds()
-    if wall_ms - since_ms <= every_ms:
-        return []
-    hours = (wall_ms - since_ms) // 3_600_000
-    since = f"{hours // 24} days" if hours >= 48 else f"{hours} hours"
-    return [f"no drill has passed for {since}; run one with: coordctl drill run {group.name}"]
+    if wall_ms - since_ms > group.spec.drill_every_ms:
+        hours = (wall_ms - since_ms) // 3_600_000
+        since = f"{hours // 24} days" if hours >= 48 else f"{hours} hours"
+        remedy = f"; run one with: coordctl drill run {group.name}"
+        yield GroupCode.DRILL_OVERDUE(f"no drill has passed for {since}", remedy)
 
 
 def describe_rollback(state: State, age_ms: Callable[[WallMs], int]) -> str:
@@ -249,52 +250,72 @@ def describe_rollback(state: State, age_ms: Callable[[WallMs], int]) -> str:
 
 
 def cluster_warnings(
-    nodes: Sequence[types_pb2.Node], *, quorum: bool, any_failsafe: bool = False
-) -> list[str]:
-    """Warnings about the coord nodes themselves."""
-    warnings = []
+    nodes: Sequence[types_pb2.Node],
+    reports: Iterable[peer_pb2.NodeReport] = (),
+    *,
+    quorum: bool,
+    any_failsafe: bool = False,
+) -> Warnings:
+    """Warnings about the coord nodes themselves. `reports` describe their disks."""
     # A new cluster needs all its nodes, and has no leases.
     is_new = any(n.waiting_for for n in nodes) and not any(n.applied_index for n in nodes)
     if not quorum and not is_new:
         exception = ", but primaries in failsafe mode may continue" if any_failsafe else ""
-        warnings.append(
-            f"no majority of nodes answers: no slot can be granted and leases expire{exception}"
-        )
+        effect = f": no slot can be granted and leases expire{exception}"
+        yield ClusterCode.NO_MAJORITY("no majority of nodes answers", effect)
+    disks = {report.node: disk_warnings(report) for report in reports}
     for node in nodes:
-        if node.waiting_for:
-            missing = ", ".join(node.waiting_for)
-            warnings.append(f"node {node.name} is waiting for {missing} to connect (first start)")
-        if node.role == "unreachable":
-            silence_ms = duration_from_proto(node.silent_for)
-            if 0 < silence_ms < 1000:
-                warnings.append(f"the connection to node {node.name} has just been lost")
-                continue
-            since = f" for {silence_ms // 1000} s" if silence_ms else " yet"
-            warnings.append(f"node {node.name} has not reported{since}")
-            continue
-        if node.role == "abstaining":
-            warnings.append(
-                f"node {node.name} has lost acknowledged entries, and does not vote until a leader "
-                "has refilled its log. If the other voters can form no majority, run `coordctl "
-                "backup save --stale` and restore that backup"
-            )
-        if node.lag > LAG_MAX:
-            warnings.append(f"node {node.name} is {node.lag} entries behind")
-        warnings += node.disk_warnings
-        if duration_from_proto(node.worst_stall) > STALL_MS:
-            warnings.append(
-                f"node {node.name} stalled recently, for up to "
-                f"{duration_from_proto(node.worst_stall)} ms; is its machine overloaded or paused, "
-                "or its disk slow?"
-            )
-        if abs(offset_ms := duration_from_proto(node.clock_offset)) > TOLERANCE_MS:
-            warnings.append(
-                f"the wall clock of node {node.name} is {round(abs(offset_ms) / 1000)} s "
-                f"{'ahead of' if offset_ms > 0 else 'behind'} the cluster's time; check its "
-                f"time synchronization"
-            )
+        for warning in _node_warnings(node, disks.get(node.name, ())):
+            yield warning._replace(node=node.name)
     if (voters := sum(not node.observer for node in nodes)) and voters % 2 == 0:
-        warnings.append(
-            f"{voters} nodes survive no more failures than {voters - 1} would; add or remove one"
+        summary = f"{voters} nodes survive no more failures than {voters - 1} would"
+        yield ClusterCode.EVEN_VOTERS(summary, "; add or remove one")
+
+
+def _node_warnings(node: types_pb2.Node, of_disk: Iterable[StatusWarning]) -> Warnings:
+    who = f"node {node.name}"
+    if names := ", ".join(node.waiting_for):
+        yield ClusterCode.NODE_FIRST_START(f"{who} is waiting for {names} to connect (first start)")
+    if node.role == "unreachable":
+        silence_ms = duration_from_proto(node.silent_for)
+        if 0 < silence_ms < 1000:
+            yield ClusterCode.NODE_UNREACHABLE(f"the connection to {who} has just been lost")
+        else:
+            since = f"for {silence_ms // 1000} s" if silence_ms else "yet"
+            yield ClusterCode.NODE_UNREACHABLE(f"{who} has not reported {since}")
+        return
+    if node.role == "abstaining":
+        yield ClusterCode.NODE_ABSTAINING(
+            f"{who} has lost acknowledged entries",
+            ", and does not vote until a leader has refilled its log. If the other voters can "
+            "form no majority, run `coordctl backup save --stale` and restore that backup",
         )
-    return warnings
+    if node.lag > LAG_MAX:
+        yield ClusterCode.NODE_BEHIND(f"{who} is {node.lag} entries behind")
+    yield from of_disk
+    if (stall_ms := duration_from_proto(node.worst_stall)) > STALL_MS:
+        yield ClusterCode.NODE_STALLED(
+            f"{who} stalled recently, for up to {stall_ms} ms",
+            "; is its machine overloaded or paused, or its disk slow?",
+        )
+    if abs(offset_ms := duration_from_proto(node.clock_offset)) > TOLERANCE_MS:
+        yield ClusterCode.WALL_CLOCK_OFFSET(
+            f"the wall clock of {who} is {round(abs(offset_ms) / 1000)} s "
+            f"{'ahead of' if offset_ms > 0 else 'behind'} the cluster's time",
+            "; check its time synchronization",
+        )
+
+
+def certificate_warnings(
+    nodes: Sequence[types_pb2.Node], clients: Sequence[types_pb2.ClientCertificate], wall_ms: int
+) -> Warnings:
+    expires_s = {
+        node.name: {kind: end.seconds for kind, end in node.certificates_expire.items()}
+        for node in nodes
+    }
+    yield from node_warnings(expires_s, wall_ms / 1000)
+    for node in nodes:
+        if problem := node.certificate_problem:
+            summary = f"node {node.name} keeps its previous certificates"
+            yield ClusterCode.NODE_CERTIFICATE_UNUSABLE(summary, f": {problem}", node=node.name)
+    yield from client_warnings(clients, wall_ms / 1000)

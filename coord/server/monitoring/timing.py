@@ -11,7 +11,7 @@ recur. A warning about a lease names one that would hold.
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 from math import ceil
@@ -25,6 +25,7 @@ from coord.config.schema import Config, Latencies
 from coord.config.timing import analyze_timing, describe_violation
 from coord.core.ids import NodeName
 from coord.core.leases import PPM, holder_deadline_ms
+from coord.core.warnings import ClusterCode, StatusWarning
 from coord.interfaces import Clock
 from coord.node.interface import Coordinator
 from coord.server.monitoring.renewal_delays import LatePrimary, RenewalDelays
@@ -145,7 +146,9 @@ def _drift_ppm(offsets: deque[tuple[int, int]]) -> int:
     return abs(last[1] - first[1]) * PPM // max(1, last[0] - first[0])
 
 
-def find_violations(config: Config, coordinator: Coordinator, measured: Measurements) -> list[str]:
+def find_violations(
+    config: Config, coordinator: Coordinator, measured: Measurements
+) -> Iterator[StatusWarning]:
     """The violated timing conditions, each with its numbers and the setting to change."""
     settings = coordinator.state.settings
     timing = replace(
@@ -170,54 +173,55 @@ def find_violations(config: Config, coordinator: Coordinator, measured: Measurem
         own = any(name == group and spec.lease_ms for name, spec in groups)
         return _lease_remedy(as_measured, group if own else "", delay_ms)
 
-    violations = [
-        f"as measured, {describe_violation(check)}; {_remedy(check.path)}"
-        for check in analyze_timing(config, groups, latencies).violations
-        if not check.path.endswith(LEASE_KEYS)
-    ]
+    for check in analyze_timing(config, groups, latencies).violations:
+        if not check.path.endswith(LEASE_KEYS):
+            summary = f"as measured, {describe_violation(check)}"
+            yield ClusterCode.TIMING_VIOLATED(summary, f"; {_remedy(check.path)}")
     for check in analyze_timing(as_measured, groups).violations:
         if check.path.endswith(LEASE_KEYS):
             remedy = advise(check.path.removeprefix("group[").removesuffix("].lease"), delay_ms)
-            violations.append(f"as measured, {describe_violation(check)}; {remedy}")
+            summary = f"as measured, {describe_violation(check)}"
+            yield ClusterCode.LEASE_TOO_SHORT(summary, f"; {remedy}")
     leases = [(spec.lease_ms or timing.lease_default_ms, str(name)) for name, spec in groups]
     lease_ms, shortest = min(leases, default=(timing.lease_default_ms, ""))
     heartbeat_ms = timing.heartbeat_ms or lease_ms // 3
     step_down_ms = holder_deadline_ms(0, lease_ms, timing.max_clock_drift_ppm)
     sessions = len(coordinator.state.sessions)
     if heartbeat_ms + measured.ack_ms >= step_down_ms:
-        violations.append(
+        yield ClusterCode.LEASE_TOO_SHORT(
             f"as measured, heartbeat {heartbeat_ms} + ack {ceil(measured.ack_ms)} ms must be < "
-            f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles; "
-            f"{advise(shortest, max(delay_ms, measured.ack_ms))}"
+            f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles",
+            f"; {advise(shortest, max(delay_ms, measured.ack_ms))}",
         )
     elif measured.busy and sessions >= LOAD_SESSIONS_MIN:
         # Three times the lease leaves a third of the heartbeats.
         remedy = advise(shortest, max(delay_ms, 3 * lease_ms / DELAYS_PER_LEASE))
-        violations.append(
-            f"primaries may lose their roles: with {sessions} members, most nodes are short of "
-            f"CPU; {'without timing.heartbeat, ' * bool(timing.heartbeat_ms)}{remedy}"
+        yield ClusterCode.NODES_OVERLOADED(
+            f"primaries may lose their roles: with {sessions} members, most nodes are short of CPU",
+            f"; {'without timing.heartbeat, ' * bool(timing.heartbeat_ms)}{remedy}",
         )
     elif measured.late:
         worst = max(measured.late, key=lambda primary: primary.delay_ms / primary.lease_ms)
         others = f" and {len(measured.late) - 1} more" * (len(measured.late) > 1)
-        violations.append(
-            f"primaries may lose their roles: the renewals of {worst.group}/{worst.member}{others} "
+        yield ClusterCode.RENEWALS_LATE(
+            "primaries may lose their roles",
+            f": the renewals of {worst.group}/{worst.member}{others} "
             f"are repeatedly late, by {worst.delay_ms} ms at a lease of "
-            f"{format_duration(worst.lease_ms)}; {advise(worst.group, worst.delay_ms)}"
+            f"{format_duration(worst.lease_ms)}; {advise(worst.group, worst.delay_ms)}",
         )
     if measured.elections >= ELECTIONS_WARNING:
-        violations.append(
-            f"{measured.elections} elections in ten minutes: followers time out on the leader; "
-            f"check the machines and network, or raise timing.election_min and timing.election_max"
+        yield ClusterCode.FREQUENT_ELECTIONS(
+            f"{measured.elections} elections in ten minutes: followers time out on the leader",
+            "; check the machines and network, or raise timing.election_min and "
+            "timing.election_max",
         )
     if measured.drift_ppm > timing.max_clock_drift_ppm:
-        violations.append(
-            f"the clocks of {coordinator.name} and {measured.drifting_node} drifted apart by "
-            f"{measured.drift_ppm / 1e4:.2g} %, and {timing.max_clock_drift_ppm / 1e4:g} % is "
-            f"allowed: two members could both act as primary. Check for paused machines and faulty "
-            f"clocks, or raise timing.max_clock_drift"
+        yield ClusterCode.CLOCK_DRIFT(
+            f"the clocks of {coordinator.name} and {measured.drifting_node} drifted apart",
+            f" by {measured.drift_ppm / 1e4:.2g} %, and {timing.max_clock_drift_ppm / 1e4:g} % "
+            f"is allowed: two members could both act as primary. Check for paused machines and "
+            f"faulty clocks, or raise timing.max_clock_drift",
         )
-    return violations
 
 
 def _remedy(path: str) -> str:
@@ -265,18 +269,20 @@ class TimingMonitor:
         raft_term = self._coordinator.header().raft_term
         self._window.add(self._clock.node_ms(), raft_term, reports)
 
-    def to_proto(self) -> admin_pb2.Timing | None:
-        """None until there are enough samples."""
+    def evaluate(self) -> tuple[admin_pb2.Timing | None, list[StatusWarning]]:
+        """The measurements and their warnings, once there are enough samples."""
         measured = self._window.summarize()
         if measured is None:
-            return None
+            return None, []
         measured = replace(measured, late=self._delays.late_primaries())
-        return admin_pb2.Timing(
+        warnings = list(find_violations(self._config, self._coordinator, measured))
+        timing = admin_pb2.Timing(
             round_trip=duration_to_proto(ceil(measured.round_trip_ms * 10) / 10),
             sync=duration_to_proto(measured.sync_ms),
             ack=duration_to_proto(measured.ack_ms),
             stall=duration_to_proto(measured.stall_ms),
             elections=measured.elections,
             drift_ppm=measured.drift_ppm,
-            broken=find_violations(self._config, self._coordinator, measured),
+            broken=[warning.message for warning in warnings],
         )
+        return timing, warnings

@@ -34,7 +34,6 @@ from coord.server.rpc.cache import ReplyCache
 from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms, without_reply_margin
 from coord.server.rpc.interceptor import Serve
 from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
-from coord.wire.conditions import NO_LEADER_WARNING
 
 LEADER_METHODS: Final = frozenset(
     {
@@ -163,7 +162,7 @@ class Dispatcher:
         if not allows_stale:
             raise failure
         warning = (
-            f"{NO_LEADER_WARNING}: showing the state of node {self._coordinator.name}, which may "
+            f"no leader answers: showing the state of node {self._coordinator.name}, which may "
             f"be stale ({failure.message})"
         )
         return await self._run_locally(method, request, replace(call, warning=warning))

@@ -40,6 +40,7 @@ _ENTRIES_MAX: Final = {
     "RestartGroupRequest.members": MEMBERS_MAX,
     "RouterStatus.in_use": SLOTS_MAX,
     "RouterStatus.warnings": 100,
+    "RouterStatus.warning_details": 100,
     "Appointment.within": 32,
     "Appointment.blocked": 32,
 }
@@ -76,6 +77,7 @@ _ANY_VALUE: Final = frozenset(
         "Beat.roles_mark",
         # Shortened by the handler: a long warning must not cost a router its registration.
         "RouterStatus.warnings",
+        "RouterStatus.warning_details",
         # May be negative.
         "Open.priority",
     }

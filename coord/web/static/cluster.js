@@ -18,7 +18,7 @@ export function applyEvent(event) {
   for (const group of event.groups) cluster.groups.set(group.name, group);
   cluster.transitions = event.transitions ?? cluster.transitions;
   // A node that has never had a status sends only its own freshness.
-  cluster.latest = { nodes: [], warnings: [], violations: [], leases: {}, ...event };
+  cluster.latest = { nodes: [], cluster_warnings: [], violations: [], leases: {}, ...event };
   cluster.at = performance.now();
   cluster.lostAt = 0;
   const changed = new Set(event.groups.map((group) => group.name));

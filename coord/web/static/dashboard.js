@@ -79,8 +79,7 @@ function connectedHeadline(latest, all, vacantGroups) {
 // Warnings about the cluster as a whole. A group's warnings appear in its row, and those rows are
 // sorted first.
 function clusterWarnings(latest) {
-  const ownWarning = (warning) => cluster.groups.has(warning.split(": ")[0]);
-  const inHeadline = !latest.quorum && latest.header?.staleness?.message;
+  const inHeadline = ({ code }) => code === "stale" && !latest.quorum && latest.header?.staleness;
   const behind = plural(latest.behind, "entry", "entries");
   return compact([
     latest.violations,
@@ -88,7 +87,7 @@ function clusterWarnings(latest) {
     !cluster.lostAt && latest.draining && `${latest.node} is about to stop`,
     latest.behind > BEHIND_ENTRIES &&
       `${latest.node} is catching up: ${behind} behind, so this page may be out of date`,
-    latest.warnings.filter((warning) => !ownWarning(warning) && warning !== inHeadline),
+    latest.cluster_warnings.filter((one) => !inHeadline(one)).map((one) => one.message),
   ]).filter(Boolean);
 }
 

@@ -19,6 +19,7 @@ from coord.server.admin.warnings import group_warnings
 from coord.wire.api import group_to_proto, transition_to_proto
 from coord.wire.conditions import assess_group
 from coord.wire.states import decode_state, encode_state
+from coord.wire.warnings import add_warnings
 from tests.support.core.harness import Harness
 
 OLD_USE = {"incarnation": "web.example pid 71", "capacity": 1}
@@ -52,7 +53,7 @@ class Locks(Harness):
         group = state.groups[self.group]
         message = group_to_proto(state, group)
         message.members.extend(members_to_proto(state, group, lambda _: None))
-        message.warnings.extend(group_warnings(state, group, message.members, self.view.wall_ms))
+        add_warnings(message, group_warnings(state, group, message.members, self.view.wall_ms))
         condition, summary = assess_group(message, None)
         alerts = count_without_primary(state, group, self.view.age_ms) > 0
         assert alerts == (condition == "no_primary")

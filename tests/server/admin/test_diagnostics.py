@@ -7,6 +7,7 @@ from coord.server.member.decode import decode_report
 from coord.server.rpc.admission import LARGE_BYTES
 from coord.wire.conditions import assess_group
 from coord.wire.diagnostics import bounded
+from coord.wire.warnings import add_warnings
 
 
 def member(name, fields=(), **diagnostics):
@@ -23,7 +24,9 @@ def test_a_difference_names_the_values_and_the_members_that_may_take_over():
         member("reports", {"nofailover": True}, settings={"fsync": "off"}),
         member("old agent"),
     ]
-    assert diagnostic_warnings(members) == ["ssl differs between members: on on a; off on b, c"]
+    assert list(map(str, diagnostic_warnings(members))) == [
+        "ssl differs between members: on on a; off on b, c"
+    ]
 
 
 def test_a_pending_restart_is_unknown_until_the_server_has_been_examined():
@@ -31,7 +34,7 @@ def test_a_pending_restart_is_unknown_until_the_server_has_been_examined():
     assert not member("a", pending_settings=pending).HasField("restart_pending")
     assert member("a", examined=True).HasField("restart_pending")
     members = [member(name, examined=True, pending_settings=pending) for name in "abcdef"]
-    assert diagnostic_warnings(members) == [
+    assert list(map(str, diagnostic_warnings(members))) == [
         "restart pending on a, b, c, d and 2 more: shared_buffers",
         "restart of the agent pending on a, b, c, d and 2 more: member.zone",
     ]
@@ -39,7 +42,8 @@ def test_a_pending_restart_is_unknown_until_the_server_has_been_examined():
 
 def test_the_summary_has_the_subject_of_a_members_warning():
     members = [member("a", warnings=["WAL archiving fails: exit code 1; see its log"])]
-    group = Group(slots=[Slot(owner="a")], members=members, warnings=diagnostic_warnings(members))
+    group = Group(slots=[Slot(owner="a")], members=members)
+    add_warnings(group, diagnostic_warnings(members))
     assert assess_group(group, None) == ("warning", "a: WAL archiving fails")
 
 

@@ -8,6 +8,7 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.core.state import FailoverMode
 from coord.store.v1 import record_pb2
+from coord.wire.conditions import set_conditions
 from coord.wire.states import decode_state
 
 
@@ -28,6 +29,31 @@ async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
             "node n3 has not reported for 60 s",
             "payments: no standby is eligible: if the primary fails, no member takes over",
         ]
+        assert [one.message for one in status.warning_details] == status.warnings
+        assert [(one.code, one.node, one.group) for one in status.warning_details] == [
+            ("node_unreachable", "n3", ""),
+            ("no_standby", "", "payments"),
+        ]
+
+
+@pytest.mark.parametrize("noise", ["noise", "idle: noise", "no leader answers"])
+async def test_conditions_and_summaries_do_not_depend_on_the_text(serving, noise):
+    async def assess_with_noise():
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
+        for source in (status, *status.groups):
+            source.ClearField("condition")
+            for index, details in enumerate(source.warning_details):
+                source.warnings[index] = details.message = noise
+        set_conditions(status)
+        return status.condition, status.groups[-1].summary
+
+    async with serving() as env:
+        env.node.create("idle")
+        assert await assess_with_noise() == ("ok", "waiting for its first member")
+        env.node.silent["n3"] = 60_000
+        assert await assess_with_noise() == ("warning", "waiting for its first member")
+        await env.connect().join("idle", "a")
+        assert await assess_with_noise() == ("warning", "no standby is eligible")
 
 
 async def test_a_node_whose_process_ended_is_unreachable_at_once(serving: Any) -> None:

@@ -73,7 +73,7 @@ class Database(OneNode):
     def facts(self, session):
         name = self.state.sessions[session].member
         diagnostics = types_pb2.Diagnostics(
-            examined=True, pending_settings=self.pending.get(name), warnings=self.warnings.get(name)
+            examined=True, pending_settings=self.pending.get(name), **self.warnings.get(name, {})
         )
         return replace(super().facts(session), diagnostics=diagnostics)
 
@@ -156,9 +156,14 @@ async def test_a_failed_standby_comes_first_or_has_to_be_drained():
 
 async def test_a_server_that_would_not_start_again_is_not_stopped():
     node = Database()
-    node.warnings["a"] = [f"{WOULD_NOT_START}syntax error"]
-    with pytest.raises(Conflict, match=r"a: .*syntax error"):
-        await node.plan()
+    released = {"warnings": [f"{WOULD_NOT_START}: noise"]}
+    coded = {"warnings": ["noise"], "warning_details": [{"code": "would_not_start"}]}
+    for reported in (released, coded):
+        node.warnings["a"] = reported
+        with pytest.raises(Conflict, match=r"a: .*noise"):
+            await node.plan()
+    node.warnings["a"] = released | {"warning_details": [{"code": "wal_kept"}]}
+    assert await node.plan()
 
 
 async def test_older_nodes_and_an_older_primary_are_refused():

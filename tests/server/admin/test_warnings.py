@@ -12,6 +12,7 @@ from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode, Router
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
+from coord.store.v1 import peer_pb2
 from tests.support.server.one_node import join
 
 DAY_MS = 86_400_000
@@ -20,7 +21,11 @@ DAY_MS = 86_400_000
 def warnings(node: Any) -> list[str]:
     group = node.state.groups["g"]
     members = members_to_proto(node.state, group, node.facts)
-    return group_warnings(node.state, group, members, node.clock.wall_ms())
+    return list(map(str, group_warnings(node.state, group, members, node.clock.wall_ms())))
+
+
+def of_cluster(*nodes_and_reports, quorum):
+    return list(map(str, cluster_warnings(*nodes_and_reports, quorum=quorum)))
 
 
 @pytest.fixture
@@ -126,21 +131,21 @@ def test_a_drill_is_overdue_until_one_has_passed(node: Any) -> None:
 def test_observers_do_not_count_toward_an_even_number_of_nodes():
     voters = [types_pb2.Node(name=f"n{number}", role="follower") for number in range(3)]
     observer = types_pb2.Node(name="far", role="observer", observer=True)
-    assert cluster_warnings([*voters, observer], quorum=True) == []
-    [warning] = cluster_warnings([*voters[:2], observer], quorum=True)
+    assert of_cluster([*voters, observer], quorum=True) == []
+    [warning] = of_cluster([*voters[:2], observer], quorum=True)
     assert warning.startswith("2 nodes survive no more failures than 1 would")
 
 
 def test_node_problems_have_warnings() -> None:
     healthy = types_pb2.Node(name="n1", role="leader", free_bytes=1 << 40)
     behind = types_pb2.Node(name="n2", role="follower", lag=5000, stalls=2)
-    behind.disk_warnings.append("node n2 has 1 MiB of disk left")
+    disk = peer_pb2.NodeReport(node="n2", free_bytes=100 << 20)
     behind.worst_stall.FromMilliseconds(4000)
-    assert cluster_warnings([healthy], quorum=True) == []
-    assert cluster_warnings([healthy, behind], quorum=False) == [
+    assert of_cluster([healthy], quorum=True) == []
+    assert of_cluster([healthy, behind], [disk], quorum=False) == [
         "no majority of nodes answers: no slot can be granted and leases expire",
         "node n2 is 5000 entries behind",
-        "node n2 has 1 MiB of disk left",
+        "node n2 has 100 MiB of disk left; free some space before it reaches 64 MiB",
         "node n2 stalled recently, for up to 4000 ms; is its machine overloaded or paused, "
         "or its disk slow?",
         "2 nodes survive no more failures than 1 would; add or remove one",
@@ -150,7 +155,7 @@ def test_node_problems_have_warnings() -> None:
 def test_a_silent_node_is_distinguished_from_one_that_never_reported() -> None:
     silent, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
     silent.silent_for.FromMilliseconds(7000)
-    assert cluster_warnings([silent, new, types_pb2.Node()], quorum=True) == [
+    assert of_cluster([silent, new, types_pb2.Node()], quorum=True) == [
         "node n1 has not reported for 7 s",
         "node n2 has not reported yet",
     ]
@@ -175,4 +180,5 @@ def test_failover_advice_names_the_vacant_slot(one_node: Any) -> None:
     node.create("g", slots=2, failover=FailoverMode.MANUAL)
     group = node.state.groups["g"]
     group = replace(group, slots=(replace(group.slots[0], owner=1), group.slots[1]))
-    assert group_warnings(node.state, group, [], 0)[-1].endswith("--to MEMBER --slot 1")
+    *_, last = group_warnings(node.state, group, [], 0)
+    assert last.message.endswith("--to MEMBER --slot 1")

@@ -30,7 +30,7 @@ class Leader:
             self.sequence += 1
             self.node.apply(Renew(handles=(handle,), sequences=(self.sequence,)))
             self.monitor.sample()
-        return list(self.monitor.to_proto().broken)
+        return list(self.monitor.evaluate()[0].broken)
 
 
 def test_recurring_delays_name_a_lease_until_they_end(one_node):

@@ -38,7 +38,7 @@ def measure(samples: int = TEN_MINUTES, **n2: Any) -> Measurements | None:
 def violations(node: Any, **n2: Any) -> list[str]:
     measured = measure(**n2)
     assert measured is not None
-    return find_violations(CONFIG, node, measured)
+    return list(map(str, find_violations(CONFIG, node, measured)))
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_only_a_majority_of_slow_disks_calls_for_a_longer_lease(node, syncs_ms, 
     reports = [(peer_pb2.NodeReport(node=f"n{n}", sync_ms=ms), 0) for n, ms in enumerate(syncs_ms)]
     for second in range(SAMPLES_MIN):
         window.add(1000 * second, 3, reports)
-    messages = find_violations(CONFIG, node, window.summarize())
+    messages = list(map(str, find_violations(CONFIG, node, window.summarize())))
     assert any("a lease of 5s would hold" in message for message in messages) == named
 
 
@@ -111,11 +111,11 @@ def test_a_restart_is_not_mistaken_for_clock_drift(node: Any) -> None:
 
 def test_the_monitor_converts_its_results_to_protobuf(node: Any) -> None:
     timing_monitor = TimingMonitor(node, node.clock, CONFIG)
-    assert timing_monitor.to_proto() is None
+    assert timing_monitor.evaluate()[0] is None
     node.reports = [peer_pb2.NodeReport(node="n1", sync_ms=400)]
     for _ in range(SAMPLES_MIN):
         timing_monitor.sample()
-    timing = timing_monitor.to_proto()
+    timing = timing_monitor.evaluate()[0]
     assert timing is not None
     assert timing.sync.ToMilliseconds() == 400
     assert timing.broken
