@@ -17,6 +17,7 @@ from coord.agent.drivers.leaving import LeavingStandby
 from coord.agent.failsafe import FailsafeState
 from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
+from coord.core.warnings import StatusWarning
 from coord.errors import Unavailable
 
 
@@ -128,7 +129,7 @@ class DatabaseDriver(Driver):
         """Reads the running server's settings, about once a second. An exception means unknown."""
         return Examination(pending=())
 
-    def warnings(self) -> tuple[str, ...]:
+    def warnings(self) -> tuple[StatusWarning, ...]:
         """Problems for `coordctl status` that do not affect health. Must not block. Each change is
         sent to the nodes, so a text should not contain a counter or an age."""
         return ()

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from coord.agent.drivers.settings import Database
 from coord.api.v1.types_pb2 import LoginRules, PendingSetting
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.system import SystemClock
 from coord.tls.expiry import file_warnings
 
@@ -18,15 +19,16 @@ class Examination:
     """What a restart would change; None: unknown."""
     settings: dict[str, str] = field(default_factory=dict)
     """The values that should be equal on all members."""
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[StatusWarning, ...] = ()
     logins: LoginRules = field(default_factory=LoginRules)
 
 
-def certificate_warnings(data: Path, cert: str, ca: str | Path | None) -> tuple[str, ...]:
+def certificate_warnings(data: Path, cert: str, ca: str | Path | None) -> tuple[StatusWarning, ...]:
     """About the files of a server that uses TLS, whose paths are relative to `data`. Blocks."""
     now_s = SystemClock().wall_ms() / 1000
     found = file_warnings(data / cert, data / ca if ca else None, now_s) if cert else []
-    return tuple(f"{text}; replace the file and reload the agent" for text in found[:1])
+    remedy = "; replace the file and reload the agent"
+    return tuple(DatabaseCode.SERVER_CERTIFICATE_EXPIRES(text, remedy) for text in found[:1])
 
 
 def agent_settings(settings: Database) -> dict[str, str]:

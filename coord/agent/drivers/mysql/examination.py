@@ -27,6 +27,7 @@ from coord.agent.drivers.mysql.options import Options, canonical, read_option_fi
 from coord.agent.drivers.mysql.server import Server
 from coord.agent.drivers.mysql.settings import Mysql
 from coord.api.v1.types_pb2 import PendingSetting
+from coord.core.warnings import DatabaseCode
 from coord.wire.diagnostics import WOULD_NOT_START
 
 TIMEOUT_S: Final = 5
@@ -79,7 +80,8 @@ class Examiner:
             settings["event_scheduler"] = "ON" if scheduler else "OFF"
         await asyncio.to_thread(self._read_option_files)
         if self._file_error:
-            warning = f"{WOULD_NOT_START}: correct {self._settings.config_file}"
+            remedy = f": correct {self._settings.config_file}"
+            warning = DatabaseCode.WOULD_NOT_START(WOULD_NOT_START, remedy)
             return Examination(settings=settings, warnings=(warning,))
         cert, ca = running.get("ssl-cert", ""), self._settings.tls_ca or running.get("ssl-ca")
         warnings = await asyncio.to_thread(certificate_warnings, self._settings.data, cert, ca)

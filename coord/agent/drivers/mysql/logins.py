@@ -22,6 +22,7 @@ from coord.agent.drivers.mysql.options import Options, is_on, quoted
 from coord.agent.drivers.mysql.server import Server
 from coord.agent.drivers.mysql.settings import PROXY_NETWORKS, Mysql
 from coord.api.v1.types_pb2 import AddressRule, LoginRules
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.net.addresses import parse_ip
 
 log = logging.getLogger("coord.agent")
@@ -38,9 +39,9 @@ PASSWORD_PLUGINS: Final = ("", "mysql_native_password", "mysql_old_password", "e
 EMPTY_PASSWORDS: Final = ("", "4LH+dBF+G5W2CKTyId8xR3SyDqZoQjUNUVNxx8aWbG4")
 """The second is how ed25519 stores it."""
 REQUIRE_X509: Final = 2
-SUSPENDED: Final = (
-    "routers cannot pass on callers' addresses while an account has no password; "
-    "set one, or lock the account that the agent's log names"
+SUSPENDED: Final = DatabaseCode.PROXY_HEADERS_SUSPENDED(
+    "routers cannot pass on callers' addresses while an account has no password",
+    "; set one, or lock the account that the agent's log names",
 )
 
 
@@ -62,7 +63,7 @@ class LoginReader:
         self._hosts = Hosts()
         self._open: list[Account] = []
 
-    def warnings(self) -> tuple[str, ...]:
+    def warnings(self) -> tuple[StatusWarning, ...]:
         return (SUSPENDED,) if self._open and self._server.settings.routers else ()
 
     async def read(self, running: Options) -> LoginRules:

@@ -51,6 +51,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
+from coord.core.warnings import StatusWarning
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.interfaces import Clock
 
@@ -141,12 +142,12 @@ class PostgresDriver(DatabaseDriver):
         status = self._monitor.replication if self._monitor else None
         if status is None or self._health.recovering:
             return None
-        return replace(status, detail=status.detail or self._health.warning)
+        return replace(status, detail=status.detail or str(self._health.warning or ""))
 
     async def examine(self) -> Examination:
         return await self._examiner.run()
 
-    def warnings(self) -> tuple[str, ...]:
+    def warnings(self) -> tuple[StatusWarning, ...]:
         return self._archive.warnings
 
     async def progress(self) -> int | None:

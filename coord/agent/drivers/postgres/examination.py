@@ -30,6 +30,7 @@ from coord.api.v1.types_pb2 import (
     RESTART_ORDER_STANDBYS_FIRST,
     PendingSetting,
 )
+from coord.core.warnings import DatabaseCode
 from coord.wire.diagnostics import WOULD_NOT_START
 
 COMPARED: Final = (
@@ -107,7 +108,8 @@ class Examiner:
         errors += [f"pg_hba.conf, line {rule[0]}" for rule in rules if rule[1] is None]
         errors += [] if lines else ["postgresql.conf, which it cannot read"]
         if errors:
-            warning = f"{WOULD_NOT_START}: correct the error in {errors[0]}"
+            remedy = f": correct the error in {errors[0]}"
+            warning = DatabaseCode.WOULD_NOT_START(WOULD_NOT_START, remedy)
             return Examination(settings=settings, warnings=(warning,))
 
         pending = [

@@ -10,6 +10,7 @@ from coord.agent.drivers.postgres.connections import rejected, sqlstate, tls_fai
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.timeouts import HUNG_S, scaled
+from coord.core.warnings import ReplicationCode, StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
 from coord.system.process import process_stat
@@ -35,7 +36,7 @@ class HealthCheck:
     def __init__(self, server: Server, clock: Clock, *, was_ready: bool = False) -> None:
         self.recovering = False
         """The server is recovering from the crash of one of its processes."""
-        self.warning = ""
+        self.warning: StatusWarning | None = None
         self.problem = ""
         """It has started but fails every login, so the role moves before the start timeout."""
         self._server = server
@@ -53,7 +54,7 @@ class HealthCheck:
         except CoordError as error:
             return "" if await self._tolerates(error) else error.message
         self._was_ready, self.recovering = True, False
-        self.warning = self.problem = ""
+        self.warning, self.problem = None, ""
         return ""
 
     async def _tolerates(self, error: CoordError) -> bool:
@@ -62,7 +63,7 @@ class HealthCheck:
         if code == TOO_MANY_CONNECTIONS or (self._was_ready and refused):
             if not self.warning:
                 log.warning("the server runs, but the agent cannot log in: %s", error)
-            self.warning = f"the agent cannot log in: {error}"
+            self.warning = ReplicationCode.AGENT_LOGIN_FAILS(f"the agent cannot log in: {error}")
             return True
         if not self._was_ready:
             self._note_startup_failure(error)

@@ -32,6 +32,7 @@ from coord.agent.drivers.settings import (
 )
 from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
+from coord.core.warnings import Code, ReplicationCode
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.interfaces import NodeMs
 
@@ -80,7 +81,7 @@ class PrimaryMonitor(Monitor):
         self._stalled = False
         self._fast_until_ms = NodeMs(0)
         self._members: list[str] = []
-        self._warnings: dict[str, str] = {}
+        self._warnings: dict[Code, str] = {}
         self._roles_due = True
 
     async def claim(
@@ -169,7 +170,9 @@ class PrimaryMonitor(Monitor):
     async def start(self, *, promoted: bool = False) -> None:
         """Starts monitoring. Call it once the server accepts writes."""
         self._accepts_writes = True
-        self._warn("defaults", await verify.check_commit_defaults(self._server))
+        self._warn(
+            ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
+        )
         self._report(await read_state(self._session))
         self._report_commits([name for name, *_ in await self._session.query(STANDBYS)])
         self._fast_until_ms = self._context.clock.node_ms() + FAST_MS
@@ -209,16 +212,18 @@ class PrimaryMonitor(Monitor):
         try:
             await self._update_without_leaving(state.applied_lsn, streaming)
         except ConfigError as error:
-            self._warn("settings", error.message)
+            self._warn(ReplicationCode.SYNC_SETTINGS_OVERRIDDEN, error.message)
             settings = await self._settings.read()
             if self._synchronous_mode == SynchronousMode.STRICT and not settings.awaited:
                 self._context.restart("commits wait for no standby")
                 self._server.signal(signal.SIGQUIT)
             raise
-        self._warn("settings", "")
+        self._warn(ReplicationCode.SYNC_SETTINGS_OVERRIDDEN, "")
         await self._server.query(WAKE_COMMITS)
         blocked = self._report_commits(connected)
-        self._warn("defaults", await verify.check_commit_defaults(self._server))
+        self._warn(
+            ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
+        )
         await self._record(state, streaming)
         missing = blocked or not streaming.keys() >= set(sync.awaited)
         fast = missing and self._context.clock.node_ms() < self._fast_until_ms
@@ -307,10 +312,12 @@ class PrimaryMonitor(Monitor):
             self._choice.set_members(members)
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         version = data_version(self._server.data) or 0
-        self._warn("slots", slots.logical_slot_warning(found, version))
-        self._warn("physical slots", duties.physical_slot_warning(found))
+        self._warn(
+            ReplicationCode.LOGICAL_SLOTS_AT_RISK, slots.logical_slot_warning(found, version)
+        )
+        self._warn(ReplicationCode.PHYSICAL_SLOTS_AT_RISK, duties.physical_slot_warning(found))
         subscriptions = await duties.subscription_warning(self._session, self._synchronous_mode)
-        self._warn("subscriptions", subscriptions)
+        self._warn(ReplicationCode.SUBSCRIPTIONS_AT_RISK, subscriptions)
         return SLOTS_CYCLE_S
 
     async def _maintain_roles(self) -> None:
@@ -328,10 +335,10 @@ class PrimaryMonitor(Monitor):
             detail="; ".join(filter(None, self._warnings.values())),
         )
 
-    def _warn(self, topic: str, warning: str) -> None:
-        if warning and warning != self._warnings.get(topic):
+    def _warn(self, code: Code, warning: str) -> None:
+        if warning and warning != self._warnings.get(code):
             log.warning("%s", warning)
-        self._warnings[topic] = warning
+        self._warnings[code] = warning
 
     def _log_promotable(self) -> None:
         log.info(

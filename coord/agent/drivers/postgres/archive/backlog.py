@@ -13,6 +13,7 @@ from typing import Final
 from coord.agent.drivers.postgres.archive.names import DONE, READY, describe
 from coord.agent.drivers.postgres.archive.reading import Primary, Statistics
 from coord.agent.drivers.postgres.archive.store import Store
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
@@ -119,7 +120,7 @@ class Backlog:
         failure.attempts += 1
         return True
 
-    def warnings(self, primary: Primary, offered: Collection[str]) -> list[str]:
+    def warnings(self, primary: Primary, offered: Collection[str]) -> list[StatusWarning]:
         """`offered`: the files of which members have copies."""
         timelines = primary.timelines
         record, accept = self._store.record, self._store.path / ACCEPT
@@ -135,17 +136,17 @@ class Backlog:
         failed = {
             name for name in failed if name in offered or not timelines.precedes_shutdown(name)
         }
-        found = []
+        found, summary = [], "the WAL archive may have a gap"
         if missing:
-            found.append(
-                f"the WAL archive may have a gap: no running member has {describe(missing)}, or "
-                f"knows it to be archived; start the former primary, or take a new base backup and "
-                f"then create the file {accept}"
+            why = (
+                f": no running member has {describe(missing)}, or knows it to be archived; start "
+                f"the former primary, or take a new base backup and then create the file {accept}"
             )
+            found.append(DatabaseCode.WAL_MISSING(summary, why))
         if failed:
-            found.append(
-                f"the WAL archive may have a gap: archiving {describe(failed)} of an earlier "
-                f"primary fails; see the server log. If the archive has an identical copy already, "
-                f"create the file {accept}"
+            why = (
+                f": archiving {describe(failed)} of an earlier primary fails; see the server log. "
+                f"If the archive has an identical copy already, create the file {accept}"
             )
+            found.append(DatabaseCode.WAL_BACKLOG_FAILS(summary, why))
         return found

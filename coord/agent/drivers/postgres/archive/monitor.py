@@ -17,6 +17,7 @@ from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_identifier
 from coord.agent.drivers.storage import files
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import NodeMs
 
@@ -52,19 +53,19 @@ class ArchiveMonitor(Monitor):
         self._backlog: Backlog | None = None
         self._collector: Collector | None = None
         self._primary: reading.Primary | None = None
-        self._warnings: dict[str, list[str]] = {}
+        self._warnings: dict[str, list[StatusWarning]] = {}
         self._archived = -1
         self._advanced_ms = self._woken_ms = NodeMs(0)
         self._kept_ms: NodeMs | None = None
 
     @property
-    def warnings(self) -> tuple[str, ...]:
-        return tuple(text for texts in self._warnings.values() for text in texts)
+    def warnings(self) -> tuple[StatusWarning, ...]:
+        return tuple(one for warnings in self._warnings.values() for one in warnings)
 
-    def _warn(self, topic: str, *texts: str) -> None:
-        for text in set(texts) - {"", *self._warnings.get(topic, ())}:
-            log.warning("%s", text)
-        self._warnings[topic] = list(filter(None, texts))
+    def _warn(self, topic: str, *warnings: StatusWarning | None) -> None:
+        for warning in set(warnings) - {None, *self._warnings.get(topic, ())}:
+            log.warning("%s", warning)
+        self._warnings[topic] = list(filter(None, warnings))
 
     async def _write(self, change: Callable[[], T]) -> T:
         """Only this thread changes the store. Not the context's: copying must not delay a role."""
@@ -288,26 +289,26 @@ class ArchiveMonitor(Monitor):
         now = self._context.clock.node_ms()
         if not ready or statistics.archived != self._archived:
             self._archived, self._advanced_ms = statistics.archived, now
-        cause = ""
+        warning, summary = None, "WAL archiving fails"
         if statistics.last_failed in ready - store.record.held:
-            cause = f"the server cannot archive {statistics.last_failed}; see its log"
+            why = f": the server cannot archive {statistics.last_failed}; see its log"
+            warning = DatabaseCode.WAL_ARCHIVING_FAILS(summary, why)
         elif now - self._advanced_ms > STALLED_MS:
-            cause = (
-                f"{min(ready)} has waited for over a minute; check whether the archive command is "
-                f"set, and whether it hangs"
+            warning = DatabaseCode.WAL_ARCHIVING_STALLED(
+                summary,
+                f": {min(ready)} has waited for over a minute; check whether the archive command "
+                f"is set, and whether it hangs",
             )
-        self._warn("fails", cause and f"WAL archiving fails: {cause}")
+        self._warn("fails", warning)
         return statistics
 
     async def _report_copies(self, store: Store) -> None:
         directories, now = await self._write(store.with_copies), self._context.clock.node_ms()
         self._kept_ms = (self._kept_ms or now) if directories else None
         late = self._kept_ms is not None and now - self._kept_ms > KEPT_MS
-        self._warn(
-            "kept",
-            late
-            * (
-                f"it keeps WAL that is not archived yet: {', '.join(map(str, directories))}; if "
-                f"the primary does not archive these files, archive or delete them yourself"
-            ),
+        warning = DatabaseCode.WAL_KEPT(
+            "it keeps WAL that is not archived yet",
+            f": {', '.join(map(str, directories))}; if the primary does not archive these files, "
+            f"archive or delete them yourself",
         )
+        self._warn("kept", warning if late else None)
