@@ -200,11 +200,6 @@ def _setting_from_proto(setting: Setting, message: types_pb2.GroupSpec) -> Any:
 # ---- responses ----
 
 
-def cause_to_proto(cause: Cause) -> str:
-    """One lower-case word: "expired", "switchover"."""
-    return cause.name.lower()
-
-
 def spec_to_proto(spec: GroupSpec) -> types_pb2.GroupSpec:
     """Sets every field, so that `spec_from_proto` returns an equal record."""
     values: dict[str, Any] = {}
@@ -235,7 +230,7 @@ def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any
         fields["owner_address"] = owner.address
         fields["granted_at"] = _timestamp_fields(slot.granted_at_ms)
     elif slot.term:
-        fields["vacant_because"] = cause_to_proto(slot.vacant_cause)
+        fields["vacant_because"] = slot.vacant_cause.name.lower()
         fields["vacant_since"] = _timestamp_fields(slot.vacant_since_ms)
     if slot.release is not None and not slot.release.preparing:  # Routers drain when they see this.
         fields["moving_to"] = slot.release.to or "*"
@@ -349,7 +344,7 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
         index=transition.index,
         group=transition.group,
         at=timestamp_to_proto(transition.at_ms),
-        cause=cause_to_proto(transition.cause),
+        cause=transition.cause.name.lower(),
         moves=[
             types_pb2.Move(slot=move.slot, term=move.term, old_owner=move.old, new_owner=move.new)
             for move in transition.moves

@@ -12,7 +12,7 @@ from coord.core.spec import LONGEST_MS
 from coord.core.state import State
 from coord.core.time_windows import DAY_MS, STEPS_MAX
 from coord.errors import InvalidArgument
-from coord.wire.api import check_text, duration_from_proto, duration_to_proto, timestamp_to_proto
+from coord.wire.api import duration_from_proto, duration_to_proto, timestamp_to_proto
 
 LOOKUPS_MAX: Final = 4_000
 """Limit on the search for a new operation's start time: steps times the number of windows."""
@@ -25,8 +25,6 @@ def appointment_from_proto(message: types_pb2.Appointment, now_ms: int) -> Appoi
         raise InvalidArgument(
             f"act must be one of {', '.join(actions)}, not '{message.act[:40]}'", field="act"
         )
-    for field in ("to", "reason"):
-        check_text(field, getattr(message, field))
     every_ms = duration_from_proto(message.every)
     if not 0 <= every_ms <= LONGEST_MS:
         raise InvalidArgument(

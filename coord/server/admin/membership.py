@@ -36,10 +36,10 @@ from coord.net.addresses import WILDCARD_REMEDY, is_wildcard, split_host_port, v
 from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
+from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
-from coord.store.v1 import peer_pb2
-from coord.wire.api import check_name, check_text
+from coord.wire.api import check_name
 
 log = logging.getLogger("coord.server.membership")
 
@@ -133,7 +133,7 @@ class MembershipHandlers:
 
     def _current_roster(self) -> Roster:
         """The current configuration, with the incarnations that nodes report. Raises Conflict."""
-        roster, reports = self._coordinator.roster, self._recent_reports()
+        roster, reports = self._coordinator.roster, recent_reports(self._coordinator, SILENT_MS)
         outdated = [
             name for name, report in reports.items() if report.feature_level < MEMBERSHIP_LEVEL
         ]
@@ -149,15 +149,6 @@ class MembershipHandlers:
             for node in roster.nodes
         )
         return replace(roster, nodes=nodes, level=max(MEMBERSHIP_LEVEL, roster.level))
-
-    def _recent_reports(self) -> dict[NodeName, peer_pb2.NodeReport]:
-        """Reports of reachable nodes. An older one may be from a replaced node of the same name."""
-        silent_ms = self._coordinator.nodes_silent_ms()
-        return {
-            NodeName(report.node): report
-            for report in self._coordinator.nodes()
-            if 0 <= silent_ms.get(NodeName(report.node), -1) <= SILENT_MS
-        }
 
     async def _remove_self(self, request: admin_pb2.RemoveNodeRequest, call: AdminCall) -> bytes:
         """Transfers leadership, then asks the new leader to remove this node."""
@@ -192,7 +183,7 @@ class MembershipHandlers:
                     await self._promote(node)
 
     async def _promote(self, node: Node) -> None:
-        report = self._recent_reports().get(node.name)
+        report = recent_reports(self._coordinator, SILENT_MS).get(node.name)
         status = self._coordinator.status()
         match = next((p.match_index for p in status.peers if p.name == node.name), 0)
         if report is None or match + LAG_MAX < status.commit_index:
@@ -247,7 +238,6 @@ def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Nod
         field: getattr(request, field) or getattr(existing, field) for field in _ADDRESS_FIELDS
     }
     for field, address in fields.items():
-        check_text(field, address)
         # Only what the request gives: an earlier release may have stored a wildcard.
         host, _ = split_host_port(getattr(request, field), keep_brackets=True)
         if is_wildcard(host):
@@ -262,7 +252,6 @@ def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Nod
             raise InvalidArgument(
                 f"{field} must be host:port, not '{address[:100]}'", field=field
             ) from None
-    check_text("zone", request.zone)
     role = NodeRole.OBSERVER if request.observer else NodeRole.LEARNER
     return Node(
         name=existing.name,

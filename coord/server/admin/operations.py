@@ -34,7 +34,6 @@ from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
     check_name,
-    check_text,
     duration_from_proto,
     spec_from_proto,
     transition_to_proto,
@@ -133,7 +132,6 @@ class Operations:
     async def EndWait(
         self, request: admin_pb2.EndWaitRequest, call: AdminCall
     ) -> admin_pb2.EndWaitResponse:
-        check_text("reason", request.reason)
         if bool(request.group) == request.restore:
             raise InvalidArgument("set either group or restore", field="group")
         common = self._submitter.common_fields("end-wait", request, call)
@@ -144,7 +142,6 @@ class Operations:
     async def Pause(
         self, request: admin_pb2.PauseRequest, call: AdminCall
     ) -> admin_pb2.PauseResponse:
-        check_text("reason", request.reason)
         common = self._submitter.common_fields("pause", request, call)
         until_ms = 0
         if request.HasField("duration"):
@@ -175,7 +172,6 @@ class Operations:
     async def Drain(
         self, request: admin_pb2.DrainRequest, call: AdminCall
     ) -> admin_pb2.DrainResponse:
-        check_text("reason", request.reason)
         command = self._drain_command(request, call, drained=True, reason=request.reason)
         leaving = self._predict_departures(request)
         await self._submitter.submit(command, call, dry_run=request.dry_run)
@@ -285,7 +281,6 @@ class Operations:
     async def Switchover(
         self, request: admin_pb2.SwitchoverRequest, call: AdminCall
     ) -> admin_pb2.SwitchoverResponse:
-        check_text("reason", request.reason)
         common = self._submitter.common_fields("switchover", request, call)
         index = await run_switchover(
             self._coordinator,
@@ -313,7 +308,6 @@ class Operations:
     async def Failover(
         self, request: admin_pb2.FailoverRequest, call: AdminCall
     ) -> admin_pb2.FailoverResponse:
-        check_text("reason", request.reason)
         if not request.to:
             raise InvalidArgument(
                 "a manual failover needs a target member; to let coord choose, use a switchover",

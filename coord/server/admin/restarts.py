@@ -19,7 +19,7 @@ from coord.server.admin.scheduler import Scheduler
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
-from coord.wire.api import check_text, duration_from_proto
+from coord.wire.api import duration_from_proto
 from coord.wire.restarts import restart_to_proto
 from coord.wire.schedule import appointment_to_proto
 
@@ -40,7 +40,6 @@ class Restarts:
     async def RestartGroup(
         self, request: admin_pb2.RestartGroupRequest, call: AdminCall
     ) -> admin_pb2.RestartGroupResponse:
-        check_text("reason", request.reason)
         common = self._submitter.common_fields("restart", request, call)
         actor, now_ms = common.pop("actor"), common["at_ms"]
         due_ms = request.at.ToMilliseconds() if request.HasField("at") else now_ms

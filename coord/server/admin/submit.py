@@ -15,7 +15,6 @@ from coord.errors import Conflict, error_from_name
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
 from coord.server.rpc.dispatch import AdminCall
-from coord.wire.api import check_text
 
 
 class MutatingRequest(Protocol):
@@ -33,7 +32,6 @@ class CommandSubmitter:
         self, action: str, request: MutatingRequest, call: AdminCall
     ) -> dict[str, Any]:
         """The fields that all commands share. Generates a request id if the caller sent none."""
-        check_text("request_id", request.request_id)
         request_id = f"{action}/{request.request_id or self._rng.token(12).hex()}"
         call.request_ids.append(request_id)
         return {

@@ -12,10 +12,9 @@ from typing import Final, NoReturn, Self
 import grpc
 from google.rpc import error_details_pb2, status_pb2
 
-from coord.core.ids import NodeName
 from coord.errors import CoordError, Unavailable
 from coord.node.interface import Coordinator
-from coord.server.node_list import REPORT_AGE_MAX_MS
+from coord.server.node_list import REPORT_AGE_MAX_MS, recent_reports
 from coord.server.rpc.context import Context
 
 DOMAIN: Final = "coord"
@@ -71,11 +70,5 @@ def stopping_error(coordinator: Coordinator) -> Unavailable:
 
 def other_endpoints(coordinator: Coordinator) -> list[str]:
     """The API endpoints of the other nodes that have reported recently."""
-    silent_ms = coordinator.nodes_silent_ms()
-    return [
-        report.api
-        for report in coordinator.nodes()
-        if report.api
-        and report.node != coordinator.name
-        and 0 <= silent_ms.get(NodeName(report.node), -1) < REPORT_AGE_MAX_MS
-    ]
+    reports = recent_reports(coordinator, REPORT_AGE_MAX_MS).values()
+    return [report.api for report in reports if report.api and report.node != coordinator.name]
