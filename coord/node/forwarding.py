@@ -9,6 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from coord.core.ids import NodeName
+from coord.engine.transport.connection import FRAME_BYTES
 from coord.errors import (
     CoordError,
     NotLeader,
@@ -23,6 +24,8 @@ log = logging.getLogger("coord.node")
 
 CALLS_MAX = 1000
 """Forwarded calls that a leader serves at a time; each holds a task and its request."""
+REPLY_BYTES_MAX = FRAME_BYTES - 1024
+"""A message above the limit would close the link, which Raft also uses."""
 
 Handler = Callable[[str, bytes, str, int], Awaitable[bytes]]
 """(method, request, actor, timeout in ms or 0 for the default) -> response."""
@@ -112,6 +115,9 @@ class Forwarder:
         except Exception:
             log.exception("a forwarded call failed", extra={"method": call.method})
             answer.error, answer.message = "CoordError", f"{call.method} failed on the leader"
+        if len(answer.response) > REPLY_BYTES_MAX:
+            why = "the leader's reply is too large to forward; connect to the leader itself"
+            answer = peer_pb2.Answered(id=call.id, error="Unavailable", message=why)
         self._send(peer, peer_pb2.Talk(answered=answer))
 
     def close(self) -> None:
