@@ -136,7 +136,7 @@ def test_a_server_that_would_not_start_is_not_restarted_across_releases(cluster,
     assert ("warning_details" in group(cluster)) == (released == "agent")
     details = json.loads(cluster.coordctl("status", "-o", "json").stdout)["warning_details"]
     assert ("would_not_start", "db-a") in [(one["code"], one["member"]) for one in details]
-    arguments = ("restart", GROUP, "--allow-downtime", "--dry-run")
+    arguments = ("restart", GROUP, "--dry-run")
     wait_for(lambda: "would not start" in " ".join(cluster.coordctl(*arguments).stderr.split()))
 
 
