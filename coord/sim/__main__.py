@@ -204,12 +204,9 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResu
     command = f"{COMMAND} --from {result.seed} --seeds 1"
     if args.config:
         command += f" --config {args.config}"
-    if args.failsafe:
-        command += " --failsafe"
-    if args.minority:
-        command += " --minority"
-    if args.locks:
-        command += " --locks"
+    for kind in ("failsafe", "minority", "locks"):
+        if getattr(args, kind):
+            command += f" --{kind}"
     if args.shrink and args.faults is None:
         kept = shrink(
             campaign, result, lambda line: print(f"  {line}", file=sys.stderr, flush=True)

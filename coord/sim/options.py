@@ -1,7 +1,7 @@
 """The parameters of a run: drawn from its seed, or taken from a cluster.toml."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 
 from coord.config.schema import Config
 from coord.core.ids import GroupName, NodeName
@@ -11,6 +11,7 @@ from coord.sim.env.rng import SimRandomSource
 
 FREE_BYTES_MIN = 8_000
 """Simulated disks are small, so the free-space reserve is small too."""
+ENGINE = EngineSettings(tail_kept=30, free_bytes_min=FREE_BYTES_MIN)
 LEASE_MAX_MS = 600_000
 BRIEF_OUTAGE_FAULTS = (
     "lose_majority",
@@ -68,7 +69,7 @@ class Options:
         GroupOptions(name=GroupName("a"), spec=GroupSpec(lease_ms=2000), members=3),
     )
     settings: Settings = Settings(cluster_id="sim", lease_max_ms=LEASE_MAX_MS)
-    engine: EngineSettings = EngineSettings(tail_kept=30, free_bytes_min=FREE_BYTES_MIN)
+    engine: EngineSettings = ENGINE
     snapshot_every: int = 150
     time_scale: float = 1
     """Multiplies leases, election timeouts and other intervals."""
@@ -115,7 +116,6 @@ class Options:
     """The rounds of `check_clocks`, which follows that phase."""
 
     def __str__(self) -> str:
-        values = {field.name: getattr(self, field.name) for field in fields(self)}
         groups = ", ".join(
             f"{g.name}: {g.members} members, {g.spec.slots} slots, lease {g.spec.lease_ms} ms"
             + (f", failsafe {g.spec.failsafe_ms} ms" if g.spec.failsafe_ms else "")
@@ -123,7 +123,7 @@ class Options:
         )
         return (
             f"{len(self.nodes)} nodes; {groups}; drift {self.settings.drift_ppm} ppm; "
-            f"{(values['faults'] and len(self.faults)) or 'all'} kinds of faults, one every "
+            f"{len(self.faults) or 'all'} kinds of faults, one every "
             f"{self.fault_every_s:.2f} s for {self.duration_s:.0f} s"
             f"{'; excess clock drift' if self.excess_drift else ''}"
             f"{'; duplicated and reordered messages' if self.reorder_rate else ''}"
@@ -176,13 +176,7 @@ def draw_options(rng: SimRandomSource, kinds: tuple[str, ...], time_scale: float
             drift_ppm=rng.one_of([10_000, 10_000, 1_000, 50_000]),
             lease_max_ms=int(5000 * time_scale),
         ),
-        engine=EngineSettings(
-            election_min_ms=int(200 * time_scale),
-            election_max_ms=int(400 * time_scale),
-            append_period_ms=int(65 * time_scale),
-            tail_kept=rng.one_of([2, 30, 300]),
-            free_bytes_min=FREE_BYTES_MIN,
-        ),
+        engine=replace(_scaled_engine(time_scale), tail_kept=rng.one_of([2, 30, 300])),
         snapshot_every=rng.one_of([30, 100, 300]),
         time_scale=time_scale,
         sparse_faults=sparse,
@@ -194,6 +188,15 @@ def draw_options(rng: SimRandomSource, kinds: tuple[str, ...], time_scale: float
         faults=chosen,
         agents=rng.child("agents").one_of([0, 0.5, 1, 1]),
         witnessed=rng.child("witnesses").one_of([0, 0.5, 1]),
+    )
+
+
+def _scaled_engine(time_scale: float) -> EngineSettings:
+    return replace(
+        ENGINE,
+        election_min_ms=int(200 * time_scale),
+        election_max_ms=int(400 * time_scale),
+        append_period_ms=int(65 * time_scale),
     )
 
 
@@ -285,15 +288,13 @@ def maybe_trouble_minority(options: Options, rng: SimRandomSource) -> Options:
 def draw_minority_options(rng: SimRandomSource) -> Options:
     """Draws a run that has only the phase with trouble in a minority, at the default timing. It has
     many primaries, because each of them uses other nodes."""
-    engine = EngineSettings(tail_kept=30, free_bytes_min=FREE_BYTES_MIN)
-    spec = GroupSpec(lease_ms=rng.one_of([LEASE_ELECTIONS * engine.election_max_ms, 3000, 5000]))
+    spec = GroupSpec(lease_ms=rng.one_of([LEASE_ELECTIONS * ENGINE.election_max_ms, 3000, 5000]))
     return Options(
         nodes=node_names(rng.one_of([3, 5])),
         groups=tuple(
             GroupOptions(name=GroupName(name), spec=spec, members=1 + (name == "a"))
             for name in "abcde"
         ),
-        engine=engine,
         delay_ms=rng.between(0.1, 5),
         jitter_ms=rng.between(0, 5),
         duration_s=0,
@@ -324,13 +325,7 @@ def draw_failsafe_options(rng: SimRandomSource, weights: Mapping[str, float]) ->
             lease_default_ms=lease_ms,
             lease_max_ms=int(lease_ms * LEASE_FACTOR_MAX),
         ),
-        engine=EngineSettings(
-            election_min_ms=300,
-            election_max_ms=500,
-            append_period_ms=95,
-            tail_kept=30,
-            free_bytes_min=FREE_BYTES_MIN,
-        ),
+        engine=replace(ENGINE, election_min_ms=300, election_max_ms=500, append_period_ms=95),
         snapshot_every=30,
         delay_ms=rng.between(0.1, 5),
         jitter_ms=rng.between(0, 5),
@@ -349,13 +344,7 @@ def draw_brief_outages(time_scale: float, rng: SimRandomSource) -> Options:
     spec = GroupSpec(lease_ms=int(6000 * time_scale))
     return Options(
         groups=(GroupOptions(name=GroupName("a"), spec=spec, members=3),),
-        engine=EngineSettings(
-            election_min_ms=int(200 * time_scale),
-            election_max_ms=int(400 * time_scale),
-            append_period_ms=int(65 * time_scale),
-            tail_kept=30,
-            free_bytes_min=FREE_BYTES_MIN,
-        ),
+        engine=_scaled_engine(time_scale),
         time_scale=time_scale,
         fault_scale=0.08 * time_scale,
         delay_ms=rng.between(0.1, 5),
@@ -382,12 +371,11 @@ def options_from_config(config: Config, rng: SimRandomSource, kinds: tuple[str, 
         groups=plans or Options().groups,
         settings=config.settings,
         workload=workload,
-        engine=EngineSettings(
+        engine=replace(
+            ENGINE,
             election_min_ms=timing.election_min_ms,
             election_max_ms=timing.election_max_ms,
             append_period_ms=period_ms,
-            tail_kept=30,
-            free_bytes_min=FREE_BYTES_MIN,
         ),
         delay_ms=rng.between(0.1, timing.assumed.round_trip_ms),
         jitter_ms=rng.between(0, timing.assumed.round_trip_ms),

@@ -3,6 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
+Original = Callable[..., Any]
+"""The function that a wrapper replaces."""
+
 
 class PatchError(Exception):
     """A patch no longer fits the code that it modifies."""

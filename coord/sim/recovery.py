@@ -138,7 +138,7 @@ def fill_vacant_slots(sim: FaultContext) -> None:
                 command, _ = failover(
                     view, group.name, index, eligible[0], now=False, request_id=request_id
                 )
-                leader.submit(request_id, command, lambda _: None)
+                leader.submit(command)
 
 
 def _needs_operator(group: Group, eligible: list[str]) -> bool:

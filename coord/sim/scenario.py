@@ -27,7 +27,7 @@ from coord.sim.env.disk import MemoryDisk
 from coord.sim.faults.failsafe import change_group
 from coord.sim.faults.membership import replace_node
 from coord.sim.faults.restore import restore
-from coord.sim.options import FREE_BYTES_MIN, GroupOptions, Options
+from coord.sim.options import FREE_BYTES_MIN, GroupOptions, Options, node_names
 from coord.sim.runner import Simulation
 from coord.store.v1.peer_pb2 import Envelope
 
@@ -65,7 +65,7 @@ class Scenario:
     def cluster(self, nodes: str, members: str, lease_s: str) -> None:
         spec = GroupSpec(lease_ms=int(float(lease_s) * 1000), release_timeout_ms=2000)
         options = Options(
-            nodes=tuple(NodeName(f"n{number + 1}") for number in range(int(nodes))),
+            nodes=node_names(int(nodes)),
             groups=(GroupOptions(name=GROUP, spec=spec, members=int(members)),),
             settings=Settings(cluster_id="sim", lease_max_ms=LEASE_MAX_MS),
             engine=EngineSettings(tail_kept=2, free_bytes_min=FREE_BYTES_MIN),
@@ -153,23 +153,17 @@ class Scenario:
     def cut(self, one: str, other: str) -> None:
         first, second = self.process(one), self.process(other)
         self.log(f"the link between {first.name} and {second.name} is cut")
-        self.sim.network.block(first.name, second.name)
-        self.sim.network.block(second.name, first.name)
+        self.sim.network.separate(first.name, [second.name])
 
     def cut_from_nodes(self, name: str) -> None:
         process = self.process(name)
         self.log(f"{process.name} cannot reach the nodes")
-        for node in self.sim.nodes:
-            self.sim.network.block(process.name, node.name)
-            self.sim.network.block(node.name, process.name)
+        self.sim.network.separate(process.name, [node.name for node in self.sim.nodes])
 
     def isolate(self, name: str) -> None:
         process = self.process(name)
         self.log(f"{process.name} is isolated")
-        for other in self.sim.machines:
-            if other != process.name:
-                self.sim.network.block(process.name, other)
-                self.sim.network.block(other, process.name)
+        self.sim.network.separate(process.name, self.sim.machines)
 
     def record(self, name: str) -> None:
         """Records every message that the node receives from its peers."""
@@ -221,7 +215,7 @@ class Scenario:
     def empty_disk(self, name: str) -> None:
         node = self.node(name)
         node.crash(power=False)
-        node.disk = MemoryDisk(capacity_bytes=1 << 30)
+        node.empty_disk()
         node.identity.mark_emptied()
         self.log(f"{node.name} is dead, and its disk is empty")
 
@@ -278,13 +272,13 @@ class Scenario:
         view = leader.replica.leader.view(leader.replica.state)
         request_id = self.sim.request_id("switch")
         command = switchover(view, GROUP, SlotIndex(0), "", request_id=request_id)
-        leader.submit(request_id, command, lambda _: None)
+        leader.submit(command)
 
     def remove(self, name: str) -> None:
         request_id = self.sim.request_id("remove")
         member = MemberId(self.process(name).name)
         command = RemoveMember(request_id=request_id, group=GROUP, member=member)
-        self.sim.nodes[0].submit(request_id, command, lambda _: None)
+        self.sim.nodes[0].submit(command)
 
     def set_failsafe(self, seconds: str) -> None:
         if not change_group(self.sim, GROUP, failsafe_ms=int(float(seconds) * 1000)):
@@ -297,18 +291,17 @@ class Scenario:
         request_id, to = self.sim.request_id("failover"), self.process(name).name
         command, _ = failover(view, GROUP, SlotIndex(0), to, now=True, request_id=request_id)
         self.sim.checker.failsafe.declare_dead(GROUP, view.state.groups[GROUP].slots[0].term)
-        leader.submit(request_id, command, lambda _: None)
+        leader.submit(command)
 
     def delete(self) -> None:
-        request_id = self.sim.request_id("delete")
-        command = DeleteGroup(request_id=request_id, name=GROUP)
-        self.sim.nodes[0].submit(request_id, command, lambda _: None)
+        command = DeleteGroup(request_id=self.sim.request_id("delete"), name=GROUP)
+        self.sim.nodes[0].submit(command)
 
     def create(self) -> None:
         request_id = self.sim.request_id("create")
         spec = self.sim.options.groups[0].spec
         command = PutGroup(request_id=request_id, name=GROUP, spec=spec)
-        self.sim.nodes[0].submit(request_id, command, lambda _: None)
+        self.sim.nodes[0].submit(command)
 
     # ---- inspection ----
 

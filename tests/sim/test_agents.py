@@ -70,7 +70,7 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
         leader, request_id = sim.ready_leader, sim.request_id("switch")
         view = leader.replica.leader.view(leader.replica.state)
         command = switchover(view, "a", 0, target.name, request_id=request_id)
-        leader.submit(request_id, command, lambda _: None)
+        leader.submit(command)
         wait(sim, 300)
     new.thaw()
     wait(sim, 1000)

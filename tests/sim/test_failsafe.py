@@ -8,8 +8,8 @@ from itertools import count
 import pytest
 
 from coord.sim import __main__ as program
-from coord.sim.mutants.catalog import run_mutant
-from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
+from coord.sim.mutants import failsafe
+from coord.sim.mutants.catalog import mutants_in, run_mutant
 from coord.sim.options import node_names
 from coord.sim.runner import Simulation, failsafe_options, ordinary_options
 
@@ -44,7 +44,7 @@ def test_some_ordinary_runs_have_failsafe_groups() -> None:
     assert not Simulation(seed).run().failed
 
 
-@pytest.mark.parametrize("mutant", FAILSAFE_MUTANTS, ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize("mutant", mutants_in(failsafe), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_detected(mutant) -> None:
     outcome = run_mutant(mutant, [str(seed) for seed in range(1, 21)])
     assert outcome.result is not None, f"{mutant.safeguard}: {outcome.description}"

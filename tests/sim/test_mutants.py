@@ -6,13 +6,13 @@ import pytest
 
 from coord.node.replica import Replica
 from coord.sim.aliases import MUTANT_ALIASES
-from coord.sim.mutants.catalog import MUTANTS, apply_mutant, run_mutant, select_mutants
-from coord.sim.mutants.host import HOST_MUTANTS
+from coord.sim.mutants import host
+from coord.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
 from coord.sim.patches import PatchError
 from coord.sim.runner import Simulation
 
 QUICK = (
-    *(mutant.name for mutant in HOST_MUTANTS),
+    *(mutant.name for mutant in mutants_in(host)),
     "lease-from-ack",
     "no-drift-margins",
     "released-term-resumed",

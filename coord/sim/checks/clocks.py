@@ -111,9 +111,7 @@ def _expect_work(sim: FaultContext, member: SimMember, end_us: int) -> None:
 
 def _expect_stop(sim: FaultContext, member: SimMember, end_us: int) -> None:
     world, rtc = sim.world, _rtc(member)
-    for node in sim.nodes:
-        sim.network.block(member.host, node.name)
-        sim.network.block(node.name, member.host)
+    sim.network.separate(member.host, [node.name for node in sim.nodes])
     rtc.delay_us = sim.rng.one_of([0, 0, 60 * MS])
     span_us = int(sim.rng.between(0.1, 5) * SECOND)
     overrun_us = LONG_OVERRUN_US if span_us >= LONG_PAUSE_US else SHORT_OVERRUN_US

@@ -99,8 +99,6 @@ class FailsafeChecker:
                     changed = True
                 case GroupChanged() | SlotsChanged():
                     changed = True
-                case _:
-                    pass
         if not outdated and (changed or self._quiet != bool(state.quiet_ms)):
             self._pass_on_promises(state)
             self._groups, self._quiet = dict(state.groups), bool(state.quiet_ms)

@@ -56,8 +56,6 @@ class GrantChecker:
                     self._forget_min_holds(session.group)
                 case SlotsChanged(name, _) | GroupChanged(name):
                     changed[name] = state.groups.get(name)
-                case _:
-                    pass
         for name, group in changed.items():
             if group is None and isinstance(decode_command(entry.command), DeleteGroup):
                 self._forget_min_holds(name)

@@ -120,9 +120,7 @@ def _check_takeover(sim: FaultContext, members: list[SimMember]) -> list[str]:
     if not standbys:
         return []
     sim.trace(f"takeover check: {primary.key} is cut off from the nodes")
-    for node in sim.nodes:
-        sim.network.block(primary.host, node.name)
-        sim.network.block(node.name, primary.host)
+    sim.network.separate(primary.host, [node.name for node in sim.nodes])
     if _wait(
         sim, members, TAKEOVER_LEASES, lambda: any(one.tracker.authority.terms for one in standbys)
     ):

@@ -39,7 +39,7 @@ LOG_RECORDS = (
     *("last_applied", "_last_term", "_log", "digests", "_encoded_states", "_leaders"),
     *("_started_operations", "_outcomes", "_sessions", "_handles", "_committed_heartbeats"),
 )
-"""The fields of `SafetyChecker` that a rollback of all nodes sets back."""
+"""The fields of `SafetyChecker` that a restore clears, and a rollback of all nodes sets back."""
 
 
 @dataclass(slots=True)
@@ -110,10 +110,8 @@ class SafetyChecker:
         """Resets the log records when a new cluster is restored from a backup. Pending requests
         will be sent again. Past grants and the members' leases still count."""
         self.grants.restored()
-        self.last_applied = self._last_term = 0
-        self._log, self.digests, self._encoded_states = {}, {}, {}
-        self._leaders, self._started_operations, self._outcomes = {}, {}, {}
-        self._sessions, self._handles, self._committed_heartbeats = {}, {}, {}
+        for name in LOG_RECORDS:
+            setattr(self, name, type(getattr(self, name))())
         self._elections = ElectionChecker(self.fail)
 
     def copy_log_records(self) -> dict[str, object]:
@@ -233,8 +231,6 @@ class SafetyChecker:
                 ):
                     for index in slots:
                         self._granted(state, name, index)
-                case _:
-                    pass
 
     def _trace_event(self, event: Event) -> None:
         assert self.trace is not None
@@ -250,8 +246,6 @@ class SafetyChecker:
                         f"{transition.group}/{move.slot}: {move.old or 'nobody'} -> "
                         f"{move.new or 'nobody'}, term {move.term}, {transition.cause.name.lower()}"
                     )
-            case _:
-                pass
 
     def _expired(self, session: SessionId) -> None:
         """A member's own lease must have ended before its session expires (I6, and thus I3)."""

@@ -101,7 +101,7 @@ def _compact_logs(sim: FaultContext, phase: MinorityPhase, nodes: list[SimNode],
             node.replica.snapshot_every = 1 if is_due and not is_compacted(node) else NEVER
         for number in range(10 if sim.checker.last_applied < missed + 100 else 0):
             note = Note(request_id=sim.request_id("note"), action="note", target="", outcome="")
-            nodes[number % len(nodes)].submit(note.request_id, note, lambda _: None)
+            nodes[number % len(nodes)].submit(note)
         phase.step()
 
     if not _wait(

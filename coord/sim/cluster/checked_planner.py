@@ -41,10 +41,8 @@ class CheckedPlanner(Planner):
                 self.fail(violation)
         return decisions
 
-    def complete(
-        self, view: View, command: Transfer, *, detect_ms: int = 0, actor: str = ""
-    ) -> Transfer:
-        completed = super().complete(view, command, detect_ms=detect_ms, actor=actor)
+    def complete(self, view: View, command: Transfer, *, detect_ms: int = 0) -> Transfer:
+        completed = super().complete(view, command, detect_ms=detect_ms)
         for violation in (
             *_check_slots_reassigned(view, completed),
             *check_decision(view, completed),

@@ -446,12 +446,12 @@ class SimNode:
 
     def submit(
         self,
-        request_id: str,
         command: Command,
-        callback: Callable[[Outcome | CoordError], None],
+        callback: Callable[[Outcome | CoordError], None] = lambda _: None,
         timeout_ms: float = 0,
     ) -> None:
         """Submits a command. `callback` gets the outcome, unless the node crashes first."""
+        request_id = getattr(command, "request_id", "")
 
         def propose() -> None:
             self._callbacks[request_id] = callback
@@ -495,5 +495,3 @@ class SimNode:
                     self._callbacks.pop(request_id)(outcome)
                 case Passed(tokens):
                     self._check_reads(tokens)
-                case _:
-                    pass

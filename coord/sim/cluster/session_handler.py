@@ -96,19 +96,19 @@ class SessionHandler(MemberStream):
                 self.closed(session, "closed" if handle else "unknown", "")
 
         request_id = f"member/{self._rng.token(12).hex()}"
-        self._node.submit(request_id, Transfer(request_id=request_id, endings=endings), answer)
+        self._node.submit(Transfer(request_id=request_id, endings=endings), answer)
 
     def _hand_over(self, session: Session, request: member_pb2.Handover) -> None:
         replica, request_id = self._node.replica, f"member/{self._rng.token(12).hex()}"
         now_ms = replica.cluster_clock.now_ms()
         if command := handover_command(replica.state, session, request, request_id, now_ms):
-            self._node.submit(request_id, command, lambda _: None, session.ttl_ms)
+            self._node.submit(command, timeout_ms=session.ttl_ms)
 
     def _report_failsafe(self, session: Session, report: failsafe_pb2.FailsafeReport) -> None:
         request_id = f"member/{self._rng.token(12).hex()}"
         command = report_from_proto(self._node.replica.state, session, report, request_id)
         if command is not None:
-            self._node.submit(request_id, command, lambda _: None, session.ttl_ms)
+            self._node.submit(command, timeout_ms=session.ttl_ms)
 
     def _heartbeat(self, heartbeat: member_pb2.Beat) -> None:
         session, state = SessionId(heartbeat.session_id), self._node.replica.state
@@ -128,7 +128,7 @@ class SessionHandler(MemberStream):
 
     def _submit(self, command: Transfer) -> None:
         request_id = f"member/{self._rng.token(12).hex()}"
-        self._node.submit(request_id, replace(command, request_id=request_id), lambda _: None)
+        self._node.submit(replace(command, request_id=request_id))
 
     def _open(self, request: member_pb2.Open) -> None:
         opening = opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
@@ -150,7 +150,7 @@ class SessionHandler(MemberStream):
                 self._send(Response(open_failed=failed))
 
         def submit(_: object = None) -> None:
-            self._node.submit(request_id, Open(request_id=request_id, opening=opening), answer)
+            self._node.submit(Open(request_id=request_id, opening=opening), answer)
 
         state, stopped = self._node.replica.state, request.stopped_certificates
         report_id = f"stopped/{opening.id.hex()}"
@@ -158,7 +158,7 @@ class SessionHandler(MemberStream):
         if report is None:
             submit()
         else:
-            self._node.submit(report_id, report, submit)
+            self._node.submit(report, submit)
 
     def _attach(self, opening: Opening, outcome: Outcome) -> CoordError | None:
         if outcome.error:

@@ -70,12 +70,12 @@ class SimReporter:
             if session is None or session.witness != process:
                 # The member has no session, or it belongs to another process.
                 if report := self._stop_report(node, process):
-                    node.submit(report.request_id, report, lambda _: None)
+                    node.submit(report)
                 return
             request_id = f"witness/{session.handle}"
             ending = Ending(handle=session.handle, cause=Cause.WITNESSED)
             command = Transfer(request_id=request_id, endings=(ending,))
-            node.submit(request_id, command, lambda _: None)
+            node.submit(command)
 
         for node in self._nodes:
             self._network.deliver(self._host, node.name, lambda node=node: node.dispatch(arrive))  # type: ignore[misc]

@@ -103,4 +103,4 @@ class Workload:
             data="database",
             heirs=tuple(map(MemberId, dict.fromkeys([primary.name, *in_sync]))),
         )
-        self._rng.one_of(self._sim.nodes).submit(command.request_id, command, lambda _: None)
+        self._rng.one_of(self._sim.nodes).submit(command)

@@ -5,7 +5,7 @@ order or not at all. Both ends notice a broken link, at once if the other proces
 second if it went silent. The link is re-established when the path is open again.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -51,6 +51,10 @@ REPLY_KINDS = {
     "append": "append_reply",
     "snapshot_chunk": "append_reply",
 }
+
+
+def both_ways(host: str, others: Iterable[str]) -> list[tuple[str, str]]:
+    return [path for other in others if other != host for path in ((host, other), (other, host))]
 
 
 class StaleReplies:
@@ -117,6 +121,21 @@ class Network:
     def block(self, start: str, end: str) -> None:
         self._blocked[start, end] = self._blocked.get((start, end), 0) + 1
         self._path_changed(start, end)
+
+    def block_all(self, paths: Sequence[tuple[str, str]]) -> Callable[[], None]:
+        """Returns the repair."""
+        for path in paths:
+            self.block(*path)
+
+        def repair() -> None:
+            for path in paths:
+                self.unblock(*path)
+
+        return repair
+
+    def separate(self, host: str, others: Iterable[str]) -> Callable[[], None]:
+        """As `block_all`, for both directions between `host` and each of the others."""
+        return self.block_all(both_ways(host, others))
 
     def unblock(self, start: str, end: str) -> None:
         left = self._blocked.get((start, end), 0) - 1

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from coord.core.commands import (
     Command,
@@ -24,18 +25,16 @@ from coord.core.planning.requests import failover, switchover
 from coord.core.schedule import Appointment
 from coord.core.state import Outcome, Router
 from coord.errors import CoordError, OutcomeUnknown, Rejected
-from coord.node.leader import LeaderPhase
 from coord.sim.cluster.member import ZONES
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MS
-from coord.sim.faults.context import Fault, FaultContext
+from coord.sim.faults.context import Fault, FaultContext, pick_node
 from coord.sim.faults.membership import reconcile_nodes
 
 
 def submit(sim: FaultContext, command: Command) -> None:
-    node = sim.rng.one_of([n for n in sim.nodes if n.running] or sim.nodes)
     request_id = getattr(command, "request_id", "")
-    node.submit(request_id, command, partial(_check_outcome, sim, request_id))
+    pick_node(sim).submit(command, partial(_check_outcome, sim, request_id))
 
 
 def _check_outcome(sim: FaultContext, request_id: str, answer: Outcome | CoordError) -> None:
@@ -54,7 +53,7 @@ def operator_sends_with_timeouts(sim: FaultContext) -> str:
             if retries and isinstance(answer, OutcomeUnknown):
                 send(node, command, timeout_ms, retries - 1)
 
-        node.submit(command.request_id, command, answered, timeout_ms)
+        node.submit(command, answered, timeout_ms)
 
     node = sim.rng.one_of(sim.nodes)
     peers = [peer.name for peer in sim.nodes if peer is not node]
@@ -73,8 +72,8 @@ def _pick_group(sim: FaultContext) -> GroupName:
 
 
 def operator_moves_a_slot(sim: FaultContext) -> str:
-    leader = sim.leader()
-    if leader is None or leader.replica.leader.phase is not LeaderPhase.ACTIVE:
+    leader = sim.ready_leader
+    if leader is None:
         return ""
     view = leader.replica.leader.view(leader.replica.state)
     name, request_id = _pick_group(sim), sim.request_id("move")
@@ -129,31 +128,23 @@ def operator_pauses(sim: FaultContext) -> str:
     return f"an operator pauses {name}"
 
 
-def operator_drains(sim: FaultContext) -> str:
-    member = sim.rng.one_of(sim.members)
-
+def _drain_for_a_while(sim: FaultContext, **target: Any) -> None:
     def drain(drained: bool) -> None:
-        command = SetDrain(
-            request_id=sim.request_id("drain"),
-            group=member.group,
-            member=MemberId(member.name),
-            drained=drained,
-        )
-        submit(sim, command)
+        submit(sim, SetDrain(request_id=sim.request_id("drain"), drained=drained, **target))
 
     drain(True)
     sim.later(0.5, 6, lambda: drain(False))
+
+
+def operator_drains(sim: FaultContext) -> str:
+    member = sim.rng.one_of(sim.members)
+    _drain_for_a_while(sim, group=member.group, member=member.name)
     return f"an operator drains {member.key}"
 
 
 def operator_drains_a_zone(sim: FaultContext) -> str:
     place = f"zone:{sim.rng.one_of(ZONES)}"
-
-    def drain(drained: bool) -> None:
-        submit(sim, SetDrain(request_id=sim.request_id("drain"), place=place, drained=drained))
-
-    drain(True)
-    sim.later(0.5, 6, lambda: drain(False))
+    _drain_for_a_while(sim, place=place)
     return f"an operator drains {place}"
 
 
@@ -256,7 +247,7 @@ def operator_schedules_an_operation(sim: FaultContext) -> str:
     request_id = sim.request_id("schedule")
     operation = Appointment(group=name, due_ms=WallMs(sim.world.now_us // MS))
     command = PutAppointment(request_id=request_id, appointment=operation)
-    sim.rng.one_of(sim.nodes).submit(request_id, command, lambda _: None)
+    sim.rng.one_of(sim.nodes).submit(command)
     for _ in range(POLLS):
         sim.later(0.1, 4, lambda: _start_due(sim))
     sim.later(1, 6, lambda: _cancel_all(sim))
@@ -286,7 +277,7 @@ def _start_operation(sim: FaultContext, node: SimNode, operation: Appointment) -
             outcome=outcome,
             next_ms=next_ms,
         )
-        node.submit(request_id, command, (lambda _: None) if outcome else on_outcome)
+        node.submit(command, (lambda _: None) if outcome else on_outcome)
 
     record()
 
@@ -294,10 +285,7 @@ def _start_operation(sim: FaultContext, node: SimNode, operation: Appointment) -
 def _cancel_all(sim: FaultContext) -> None:
     node = sim.rng.one_of(sim.nodes)
     for operation_id in node.replica.state.appointments if node.running else ():
-        request_id = sim.request_id("cancel")
-        node.submit(
-            request_id, DropAppointment(request_id=request_id, id=operation_id), lambda _: None
-        )
+        node.submit(DropAppointment(request_id=sim.request_id("cancel"), id=operation_id))
 
 
 def undo_admin_changes(sim: FaultContext) -> None:

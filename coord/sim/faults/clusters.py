@@ -1,5 +1,6 @@
 """A second cluster, made from the same file, answers at one of a member's endpoints."""
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from coord.core.ids import NodeName
@@ -32,17 +33,15 @@ def second_cluster_takes_an_endpoint(sim: FaultContext) -> str:
 
     def begin() -> None:
         member.misrouted[endpoint] = node
-        for path in paths:
-            sim.network.block(*path)
+        repair = sim.network.block_all(paths)
         if member.alive and not member.frozen and sim.rng.happens(0.3):
             member.crash()
             member.start()
-        sim.later(1, 8, end)
+        sim.later(1, 8, lambda: end(repair))
 
-    def end() -> None:
+    def end(repair: Callable[[], None]) -> None:
         member.misrouted.pop(endpoint, None)
-        for path in paths:
-            sim.network.unblock(*path)
+        repair()
         if node.replica.state.last_handle:
             sim.checker.fail(
                 f"{member.key} has joined another cluster at the address of {endpoint}"

@@ -77,12 +77,10 @@ def damage_last_frame(sim: FaultContext) -> str:
         return ""
     others = [other for other in sim.nodes if other.alive and other not in (node, leader)]
     lagging = others[: len(sim.options.nodes) // 2] if sim.rng.happens(0.7) else []
-    for other in lagging:
-        sim.network.block(leader.name, other.name)
+    repair = sim.network.block_all([(leader.name, other.name) for other in lagging])
 
     def damage() -> None:
-        for other in lagging:
-            sim.network.unblock(leader.name, other.name)
+        repair()
         if not (node.running and is_fully_redundant(sim)):
             return
         node.crash(power=False)
@@ -196,9 +194,7 @@ def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode
     node.status = ROLLED_BACK
     raft_term = leader.engine.leadership().raft_term
     others = [other.name for other in sim.nodes if other not in (node, leader)]
-    pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
-    for pair in pairs:
-        sim.network.block(*pair)
+    repair = sim.network.separate(node.name, others)
     node.start()
 
     def poll(left: int) -> None:
@@ -208,8 +204,7 @@ def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode
         if leads and node.alive and not met and left:
             sim.world.after(20 * MS * sim.options.time_scale, lambda: poll(left - 1))
             return
-        for pair in pairs:
-            sim.network.unblock(*pair)
+        repair()
         if node.identity is not identity:
             return  # The cluster was restored from a backup in the meantime.
         if met and leads:

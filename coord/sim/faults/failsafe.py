@@ -12,6 +12,7 @@ from coord.errors import Rejected
 from coord.sim.cluster.agent import SimAgent
 from coord.sim.cluster.member import SimMember
 from coord.sim.env.clock import SECOND
+from coord.sim.env.network import both_ways
 from coord.sim.faults.admin import submit
 from coord.sim.faults.context import Fault, FaultContext
 from coord.sim.options import LEASE_FACTOR_MAX, GroupOptions, draw_limit_ms
@@ -63,24 +64,8 @@ def _names(members: Sequence[SimMember]) -> str:
     return ", ".join(member.key for member in members)
 
 
-def _cut(sim: FaultContext, paths: Sequence[tuple[str, str]]) -> Callable[[], None]:
-    """Returns the repair."""
-    for path in paths:
-        sim.network.block(*path)
-
-    def repair() -> None:
-        for path in paths:
-            sim.network.unblock(*path)
-
-    return repair
-
-
-def _both_ways(host: str, others: Sequence[str]) -> list[tuple[str, str]]:
-    return [path for other in others for path in ((host, other), (other, host))]
-
-
 def _cut_from_nodes(sim: FaultContext, member: SimMember) -> Callable[[], None]:
-    return _cut(sim, _both_ways(member.host, [node.name for node in sim.nodes]))
+    return sim.network.separate(member.host, [node.name for node in sim.nodes])
 
 
 def _is_connected(sim: FaultContext, member: SimMember) -> bool:
@@ -141,7 +126,7 @@ def members_lose_the_nodes(sim: FaultContext, group: Target) -> str:
             _restart(member)
 
     for member in lost:
-        repair = _cut(sim, _both_ways(member.host, nodes + others))
+        repair = sim.network.separate(member.host, nodes + others)
         group.later(1.5 if member is group.primary else 1, 5, partial(returns, member, repair))
     return f"{_names(lost)} cannot reach {', '.join(['the nodes', *others])}"
 
@@ -151,7 +136,7 @@ def cut_path_to_a_node(sim: FaultContext, group: Target) -> str:
     """Briefly and in one direction, so that heartbeats, reports or roles arrive late."""
     if (path := _node_path(sim, group)) is None:
         return ""
-    group.later(0.15, 0.5, _cut(sim, [path]))
+    group.later(0.15, 0.5, sim.network.block_all([path]))
     return f"the path from {path[0]} to {path[1]} is cut"
 
 
@@ -163,9 +148,7 @@ def slow_path_to_a_node(sim: FaultContext, group: Target) -> str:
 
 def _node_path(sim: FaultContext, group: Target) -> tuple[str, str] | None:
     nodes = [node.name for node in sim.nodes if node.running]
-    return _pick_intact(
-        sim, [path for one in group.members for path in _both_ways(one.host, nodes)]
-    )
+    return _pick_intact(sim, [path for one in group.members for path in both_ways(one.host, nodes)])
 
 
 def _pick_intact(sim: FaultContext, paths: Sequence[tuple[str, str]]) -> tuple[str, str] | None:
@@ -187,7 +170,7 @@ def _open_path(sim: FaultContext, group: Target) -> tuple[str, str] | None:
     if group.primary is None:
         return None
     others = [one.host for one in group.members if one is not group.primary]
-    return _pick_intact(sim, _both_ways(group.primary.host, others))
+    return _pick_intact(sim, both_ways(group.primary.host, others))
 
 
 @_on_group
@@ -202,7 +185,7 @@ def lose_message_between_members(sim: FaultContext, group: Target) -> str:
 def cut_path_between_members(sim: FaultContext, group: Target) -> str:
     if (path := _open_path(sim, group)) is None:
         return ""
-    group.later(0.1, 2 if sim.rng.happens(0.03) else 0.2, _cut(sim, [path]))
+    group.later(0.1, 2 if sim.rng.happens(0.03) else 0.2, sim.network.block_all([path]))
     return f"the path from {path[0]} to {path[1]} is cut"
 
 
@@ -330,7 +313,7 @@ def member_joins(sim: FaultContext, group: Target) -> str:
         return f"{member.key} joins"
     # Long enough for promises, but usually too short for the primary's session to expire.
     group.later(0.3, 0.7, _cut_from_nodes(sim, group.primary))
-    group.later(0.8, 1.2, _cut(sim, [(group.primary.host, member.host)]))
+    group.later(0.8, 1.2, sim.network.block_all([(group.primary.host, member.host)]))
     return f"{member.key} joins while {group.primary.key} can reach neither it nor the nodes"
 
 

@@ -35,8 +35,7 @@ def _initial_node(sim: FaultContext, name: NodeName) -> Node:
 
 def _propose(sim: FaultContext, membership: Roster) -> None:
     node = sim.rng.one_of(sim.nodes)
-    request_id = sim.request_id("nodes")
-    node.submit(request_id, SetNodes(request_id=request_id, roster=membership), lambda _: None)
+    node.submit(SetNodes(request_id=sim.request_id("nodes"), roster=membership))
 
 
 def is_fully_redundant(sim: FaultContext) -> bool:

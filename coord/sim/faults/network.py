@@ -2,27 +2,17 @@
 
 from collections.abc import Sequence
 
+from coord.sim.env.network import both_ways
 from coord.sim.faults.context import FaultContext, pick_member, pick_node
 
 
-def _block(
-    sim: FaultContext, pairs: Sequence[tuple[str, str]], low_s: float, high_s: float
-) -> None:
-    for pair in pairs:
-        sim.network.block(*pair)
-
-    def unblock() -> None:
-        for pair in pairs:
-            sim.network.unblock(*pair)
-
-    sim.later(low_s, high_s, unblock)
+def _block(sim: FaultContext, pairs: Sequence[tuple[str, str]]) -> None:
+    sim.later(0.2, 12, sim.network.block_all(pairs))
 
 
 def isolate_node(sim: FaultContext) -> str:
     node = pick_node(sim)
-    others = [name for name in sim.machines if name != node.name]
-    pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
-    _block(sim, pairs, 0.2, 12)
+    _block(sim, both_ways(node.name, sim.machines))
     return f"{node.name} is isolated"
 
 
@@ -33,7 +23,7 @@ def cut_one_path(sim: FaultContext) -> str:
     pairs: list[tuple[str, str]] = [(first.name, second.name)]
     if not one_way:
         pairs.append((second.name, first.name))
-    _block(sim, pairs, 0.2, 12)
+    _block(sim, pairs)
     return f"the path from {first.name} to {second.name} is cut{' one way' if one_way else ''}"
 
 
@@ -42,12 +32,7 @@ def isolate_node_one_way(sim: FaultContext) -> str:
     node = pick_node(sim)
     inbound_blocked = sim.rng.happens(0.5)
     others = [name for name in sim.machines if name != node.name]
-    _block(
-        sim,
-        [(other, node.name) if inbound_blocked else (node.name, other) for other in others],
-        0.2,
-        12,
-    )
+    _block(sim, [(other, node.name) if inbound_blocked else (node.name, other) for other in others])
     return f"{node.name} cannot {'receive' if inbound_blocked else 'send'}"
 
 
@@ -55,7 +40,7 @@ def split_network(sim: FaultContext) -> str:
     """Splits the machines, nodes and members alike, into two sides at random."""
     side = {name for name in sorted(sim.machines) if sim.rng.happens(0.5)}
     pairs = [(a, b) for a in sim.machines for b in sim.machines if (a in side) != (b in side)]
-    _block(sim, pairs, 0.2, 12)
+    _block(sim, pairs)
     return f"{', '.join(sorted(side)) or 'nobody'} is cut off from the rest"
 
 
@@ -65,7 +50,7 @@ def isolate_member(sim: FaultContext) -> str:
     pairs: list[tuple[str, str]] = [(member.host, node) for node in lost]
     if inbound_blocked := sim.rng.happens(0.7):
         pairs += [(node, member.host) for node in lost]
-    _block(sim, pairs, 0.2, 12)
+    _block(sim, pairs)
     return f"{member.key} cannot reach {', '.join(lost)}{'' if inbound_blocked else ' (one way)'}"
 
 

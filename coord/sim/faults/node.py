@@ -1,6 +1,6 @@
 """Faults of coordinator nodes: crashes, power loss, freezes, and slow, full or failing disks."""
 
-from coord.sim.cluster.node import SYNC_MS, SimNode
+from coord.sim.cluster.node import SYNC_MS
 from coord.sim.env.clock import MS
 from coord.sim.faults.context import FaultContext, pick_node
 
@@ -28,13 +28,8 @@ def cut_power_between_disk_operations(sim: FaultContext) -> str:
     if not node.running:
         return ""
     node.disk.cut_power_after(sim.rng.integer(0, 12))
-    sim.later(1, 8, lambda: _restart(node))
+    sim.later(1, 8, node.start)
     return f"{node.name} will lose power during a disk operation"
-
-
-def _restart(node: SimNode) -> None:
-    if not node.alive:
-        node.start()
 
 
 def cut_power_to_all_nodes(sim: FaultContext) -> str:
@@ -105,7 +100,7 @@ def full_disk(sim: FaultContext) -> str:
 
     def clear() -> None:
         node.disk.capacity_bytes = 1 << 30  # Not the old value: another fault may have lowered it.
-        _restart(node)
+        node.start()
 
     sim.later(1, 8, clear)
     return f"{node.name}'s disk is full"
@@ -119,7 +114,7 @@ def failing_disk(sim: FaultContext) -> str:
 
     def repair() -> None:
         node.disk.failing = set()
-        _restart(node)
+        node.start()
 
     sim.later(1, 8, repair)
     return f"{node.name}'s disk reports errors"

@@ -116,14 +116,9 @@ def restore_from_before_failsafe(sim: FaultContext) -> str:
     paths = [(member.host, node.name) for member in sim.members for node in sim.nodes]
 
     def lose_the_nodes() -> None:
-        for path in paths:
-            sim.network.block(*path)
+        reconnect = sim.network.block_all(paths)
         restore(sim, backup)
         sim.world.after(limit_ms * MS, reconnect)
-
-    def reconnect() -> None:
-        for path in paths:
-            sim.network.unblock(*path)
 
     sim.later(lease_s / 2, lease_s, lose_the_nodes)
     return f"an operator takes a backup, and then gives {plan.name} a limit of {limit_ms} ms"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import Any
 
 from coord.sim.directed import DirectedRun
 from coord.sim.env.rng import SimRandomSource
@@ -9,6 +10,9 @@ from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import GroupOptions, Options, draw_brief_outages, draw_options, node_names
 from coord.sim.patches import Patches
 from coord.sim.runner import dense_failsafe_options, minority_options
+
+MEMBERS = ("freeze_member", "isolate_member", "kill_member", "slow_network", "freeze_node")
+HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_reports_unhealthy", "slow_network")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,3 +141,10 @@ class Mutant:
             rapid_faults=self.rapid_faults,
         )
         return run.apply(replace(options, settings=settings))
+
+
+def mutant(safeguard: str, **runs: Any) -> Callable[[Callable[[Patches], None]], Mutant]:
+    """Turns a patch into the mutant of the same name. `runs` are further fields of `Mutant`."""
+    return lambda change: Mutant(
+        name=change.__name__.replace("_", "-"), safeguard=safeguard, change=change, **runs
+    )

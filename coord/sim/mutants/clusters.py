@@ -1,6 +1,5 @@
 """Mutants of the rules that keep a member with its cluster, and of a restore's sources."""
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -8,15 +7,18 @@ from coord.client.transport import binding
 from coord.client.transport.binding import ClusterBinding
 from coord.core.fsm import restore
 from coord.core.identity import ClusterIdentity
-from coord.sim.mutants.base import Mutant
-from coord.sim.patches import Patches
+from coord.sim.mutants.base import mutant
+from coord.sim.patches import Original, Patches
 from coord.wire.identity import naming
 
 SECOND_CLUSTER = ("second_cluster_takes_an_endpoint",)
 
 
+@mutant(
+    "a member uses only its own cluster, whichever answers at its endpoints", faults=SECOND_CLUSTER
+)
 def any_cluster_is_joined(patches: Patches) -> None:
-    def admit(original: Callable[..., Any], self: ClusterBinding, header: Any) -> bool:
+    def admit(original: Original, self: ClusterBinding, header: Any) -> bool:
         original(self, header)
         return True
 
@@ -24,47 +26,27 @@ def any_cluster_is_joined(patches: Patches) -> None:
     patches.wrap(ClusterBinding, "admit", admit)
 
 
-def uid_is_not_named(patches: Patches) -> None:
+@mutant(
+    "a cluster with the same ID and another UID refuses a member's calls", faults=SECOND_CLUSTER
+)
+def uid_not_named(patches: Patches) -> None:
     patches.replace(binding, "naming", lambda cluster: naming(ClusterIdentity(cluster.id)))
 
 
-def cluster_is_forgotten(patches: Patches) -> None:
+@mutant("a restarted member stays with the cluster in its state file", faults=SECOND_CLUSTER)
+def cluster_forgotten(patches: Patches) -> None:
     patches.replace(ClusterBinding, "restore", lambda *_: True)
 
 
-def old_data_is_ignored(patches: Patches) -> None:
+@mutant(
+    "a restore waits for a failsafe limit that only the old data shows",
+    faults=("restore_from_before_failsafe",),
+    failsafe=True,
+)
+def old_data_ignored(patches: Patches) -> None:
     """The ancestors still come from all sources."""
 
-    def judge(original: Callable[..., Any], *sources: Any) -> Any:
+    def judge(original: Original, *sources: Any) -> Any:
         return replace(original(*sources), failsafe_ms=original(*sources[:3]).failsafe_ms)
 
     patches.wrap(restore, "judge", judge)
-
-
-CLUSTER_MUTANTS = (
-    Mutant(
-        name="any-cluster-is-joined",
-        safeguard="a member uses only its own cluster, whichever answers at its endpoints",
-        change=any_cluster_is_joined,
-        faults=SECOND_CLUSTER,
-    ),
-    Mutant(
-        name="uid-not-named",
-        safeguard="a cluster with the same ID and another UID refuses a member's calls",
-        change=uid_is_not_named,
-        faults=SECOND_CLUSTER,
-    ),
-    Mutant(
-        name="cluster-forgotten",
-        safeguard="a restarted member stays with the cluster in its state file",
-        change=cluster_is_forgotten,
-        faults=SECOND_CLUSTER,
-    ),
-    Mutant(
-        name="old-data-ignored",
-        safeguard="a restore waits for a failsafe limit that only the old data shows",
-        change=old_data_is_ignored,
-        faults=("restore_from_before_failsafe",),
-        failsafe=True,
-    ),
-)

@@ -4,7 +4,6 @@ in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from 
 docs/development/simulator.md lists the safeguards that have no mutant.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -24,14 +23,19 @@ from coord.core.ids import GroupName, LogIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.state import Failsafe, Group, Session, State, Successor
 from coord.interfaces import MemberMs, NodeMs
-from coord.sim.mutants.base import Mutant
-from coord.sim.patches import Patches
+from coord.sim.mutants.base import mutant
+from coord.sim.patches import Original, Patches
 
-Original = Callable[..., Any]
+CUT_OFF = ("members_lose_the_nodes",)
+SLOW = (*CUT_OFF, "slow_path_between_members")
+JOINS = (*CUT_OFF, "member_joins", "member_joins", "member_joins")
+COPIES = ("copy_takes_the_incarnation",)
+_mutant = partial(mutant, failsafe=True, faults=CUT_OFF)
 
 # ---- the member ----
 
 
+@_mutant("an extension runs from before the request, not from the answer", faults=SLOW)
 def extension_from_answer(patches: Patches) -> None:
     def answered(
         original: Original, self: FailsafeTracker, now: MemberMs, number: int, peer: Peer
@@ -43,20 +47,28 @@ def extension_from_answer(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "answered", answered)
 
 
+@_mutant("a promise is longer, and an extension shorter, than the lease", drift_ppm=50_000)
 def promise_without_margins(patches: Patches) -> None:
     patches.replace(tracker, "holder_deadline_ms", lambda at_ms, span_ms, _: at_ms + span_ms)
     patches.replace(tracker, "expiry_wait_ms", lambda span_ms, _: span_ms)
 
 
+@_mutant("an extension needs a promise from every other successor")
 def one_promise_suffices(patches: Patches) -> None:
     unanimous = staticmethod(lambda round_, view: bool(round_.answered) or not view.peers)
     patches.replace(FailsafeTracker, "_is_unanimous", unanimous)
 
 
-def no_limit(patches: Patches) -> None:
+@_mutant("promises extend a lease only up to the limit")
+def no_failsafe_limit(patches: Patches) -> None:
     patches.replace(FailsafeTracker, "_limit_ms", staticmethod(lambda view, lease: 1 << 60))
 
 
+@_mutant(
+    "a deadline that has passed is never extended",
+    faults=(*CUT_OFF, "slow_path_between_members", *("cut_path_between_members",) * 4),
+    rapid_faults=True,
+)
 def late_promise_revives(patches: Patches) -> None:
     def promised(original: Original, self: LeaseTracker, now: MemberMs, *args: Any) -> Any:
         actions = original(self, now, *args)
@@ -71,24 +83,30 @@ def late_promise_revives(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "promised", promised)
 
 
+@_mutant(
+    "a member that knows a later term promises nothing, so that it can take over",
+    faults=("member_stalls",),
+    nodes=3,
+)
 def promises_to_old_terms(patches: Patches) -> None:
     def promise(
-        original: Original,
-        self: FailsafeTracker,
-        peer: Peer,
-        term: int,
-        *args: Any,
-        **kwargs: Any,
+        original: Original, self: FailsafeTracker, peer: Peer, term: int, *args: Any, **kwargs: Any
     ) -> Any:
         return original(self, peer, max(term, self._lowest_term), *args, **kwargs)
 
     patches.wrap(FailsafeTracker, "promise", promise)
 
 
+@_mutant("a member takes up no grant before its promises have ended")
 def grant_ignores_promises(patches: Patches) -> None:
     patches.replace(FailsafeTracker, "_promises_have_ended", lambda self: True)
 
 
+@_mutant(
+    "a primary extends its lease only while it holds its registered incarnation",
+    faults=COPIES,
+    agents=True,
+)
 def extends_without_incarnation(patches: Patches) -> None:
     def is_confirmed_successor(self: FailsafeTracker, view: FailsafeView) -> bool:
         return view.confirmed and holds_incarnation(self, view)
@@ -98,10 +116,16 @@ def extends_without_incarnation(patches: Patches) -> None:
     patches.replace(FailsafeTracker, "_holds_incarnation", lambda self, view: bool(view.registered))
 
 
+@_mutant(
+    "only the process with the confirmed incarnation follows a former primary",
+    faults=COPIES,
+    agents=True,
+)
 def takes_up_without_incarnation(patches: Patches) -> None:
     patches.replace(FailsafeTracker, "_is_confirmed_successor", lambda self, view: True)
 
 
+@_mutant("a process promises only for the incarnation that it holds", faults=COPIES, agents=True)
 def any_incarnation_promises(patches: Patches) -> None:
     def answer(original: Original, self: FailsafeRunner, peer: Peer, request: Any) -> Any:
         if listener := self._tracker.failsafe.listener:
@@ -111,6 +135,7 @@ def any_incarnation_promises(patches: Patches) -> None:
     patches.wrap(FailsafeRunner, "_answer", answer)
 
 
+@_mutant("the answer to a test of the links extends nothing")
 def link_test_is_a_promise(patches: Patches) -> None:
     def extend(original: Original, self: FailsafeTracker, *args: Any) -> None:
         for round_ in self._rounds.values():
@@ -120,6 +145,7 @@ def link_test_is_a_promise(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "_extend", extend)
 
 
+@_mutant("a restarted member waits for the promises of its earlier process")
 def restart_forgets_promises(patches: Patches) -> None:
     def free_at_ms(original: Original, self: FailsafeTracker, view: FailsafeView) -> Any:
         return original(self, view and replace(view, former_promise_ms=0))
@@ -128,6 +154,10 @@ def restart_forgets_promises(patches: Patches) -> None:
     patches.replace(Registration, "set_promise", lambda self, duration_ms: None)
 
 
+@_mutant(
+    "the owner acknowledges a new set only when no promise extends its lease",
+    faults=("member_joins",),
+)
 def acknowledged_while_extended(patches: Patches) -> None:
     def may_acknowledge(
         original: Original,
@@ -141,6 +171,7 @@ def acknowledged_while_extended(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "_may_acknowledge", may_acknowledge)
 
 
+@_mutant("a member reports the former primary as stopped only after its promises")
 def reported_while_promising(patches: Patches) -> None:
     def has_outwaited(original: Original, self: FailsafeTracker, *args: Any) -> Any:
         real, self.node_ms = self.node_ms, lambda: NodeMs(1 << 60)
@@ -152,6 +183,11 @@ def reported_while_promising(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "_has_outwaited_former", has_outwaited)
 
 
+@_mutant(
+    "a reloaded agent knows which part of its deadline comes from promises",
+    faults=(*CUT_OFF, "agent_is_reloaded"),
+    agents=True,
+)
 def handoff_forgets_extension(patches: Patches) -> None:
     def state(original: Original, self: HandoffTracker) -> Any:
         saved = original(self)
@@ -163,14 +199,19 @@ def handoff_forgets_extension(patches: Patches) -> None:
 # ---- the coordinator ----
 
 
+@_mutant("only a successor that every running primary knows is granted the slot", faults=JOINS)
 def unconfirmed_are_eligible(patches: Patches) -> None:
     def why_ineligible(original: Original, *args: Any, asserted: bool = False) -> Any:
         return original(*args, asserted=True)
 
     patches.wrap(failsafe, "why_ineligible", why_ineligible)
-    takes_up_without_incarnation(patches)
+    takes_up_without_incarnation.change(patches)
 
 
+@_mutant(
+    "a member that has not registered, such as an older release, is granted nothing",
+    faults=(*CUT_OFF, *("member_is_downgraded",) * 10),
+)
 def unregistered_are_eligible(patches: Patches) -> None:
     def why_ineligible(original: Original, state: State, session: Session, **kwargs: Any) -> Any:
         record = state.groups[session.group].failsafe
@@ -180,6 +221,10 @@ def unregistered_are_eligible(patches: Patches) -> None:
     patches.wrap(failsafe, "why_ineligible", why_ineligible)
 
 
+@_mutant(
+    "an owner from before the mode may outlast its lease once it has registered",
+    faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
+)
 def registered_owner_not_awaited(patches: Patches) -> None:
     def registered(original: Original, *args: Any, **keywords: Any) -> Any:
         return original(*args, **keywords | {"is_owner": False})
@@ -187,6 +232,10 @@ def registered_owner_not_awaited(patches: Patches) -> None:
     patches.wrap(failsafe, "registered", registered)
 
 
+@_mutant(
+    "a longer limit stays in force until the owner has acknowledged the shorter one",
+    faults=("operator_changes_an_unreachable_group",),
+)
 def limit_lowered_at_once(patches: Patches) -> None:
     def limit_changed(original: Original, group: Group, *args: Any) -> Any:
         record = original(group, *args)
@@ -195,6 +244,7 @@ def limit_lowered_at_once(patches: Patches) -> None:
     patches.wrap(failsafe, "limit_changed", limit_changed)
 
 
+@_mutant("a new owner confirms no successor while a former primary may be running", faults=JOINS)
 def confirmed_despite_former(patches: Patches) -> None:
     def acknowledged(original: Original, record: Failsafe, *args: Any) -> Any:
         changed = original(replace(record, former_term=Term(0)), *args)
@@ -213,6 +263,7 @@ def confirmed_despite_former(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "_may_acknowledge", may_acknowledge)
 
 
+@_mutant("only a confirmed successor can show that the former primary has stopped", faults=JOINS)
 def unconfirmed_may_report(patches: Patches) -> None:
     def register(original: Original, *args: Any, **kwargs: Any) -> Any:
         record, entry = original(*args, **kwargs)
@@ -231,6 +282,10 @@ def unconfirmed_may_report(patches: Patches) -> None:
     patches.wrap(FailsafeTracker, "_send_report", send_report)
 
 
+@_mutant(
+    "a process with another incarnation is a new successor",
+    faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
+)
 def clone_is_same_successor(patches: Patches) -> None:
     def registered(
         original: Original, state: State, record: Failsafe, new: Successor, **kwargs: Any
@@ -244,6 +299,10 @@ def clone_is_same_successor(patches: Patches) -> None:
     patches.wrap(failsafe, "registered", registered)
 
 
+@_mutant(
+    "failsafe mode stays in force until the owner has acknowledged its end",
+    faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
+)
 def turned_off_at_once(patches: Patches) -> None:
     def limit_changed(original: Original, group: Group, *args: Any) -> Any:
         record = original(group, *args)
@@ -252,6 +311,10 @@ def turned_off_at_once(patches: Patches) -> None:
     patches.wrap(failsafe, "limit_changed", limit_changed)
 
 
+@_mutant(
+    "a restored cluster waits for the failsafe limit",
+    faults=(*CUT_OFF, *("restore_from_backup",) * 5),
+)
 def restore_ignores_limit(patches: Patches) -> None:
     def judge(original: Original, *args: Any) -> Any:
         old = original(*args)
@@ -260,6 +323,7 @@ def restore_ignores_limit(patches: Patches) -> None:
     patches.wrap(restore, "judge", judge)
 
 
+@_mutant("without a report, a former primary counts as running until its limit")
 def limit_not_awaited(patches: Patches) -> None:
     def owner_expired(original: Original, *args: Any) -> Any:
         record = original(*args)
@@ -268,6 +332,10 @@ def limit_not_awaited(patches: Patches) -> None:
     patches.wrap(failsafe, "owner_expired", owner_expired)
 
 
+@_mutant(
+    "a deleted group keeps its name while a former primary may be running",
+    faults=(*CUT_OFF, *("operator_recreates_a_failsafe_group",) * 5),
+)
 def deleted_name_reused(patches: Patches) -> None:
     def is_in_use(self: Transaction, group: GroupName) -> bool:
         return any(member.session for member in self.state.members.get(group, {}).values())
@@ -275,6 +343,9 @@ def deleted_name_reused(patches: Patches) -> None:
     patches.replace(Transaction, "_is_in_use", is_in_use)
 
 
+@_mutant(
+    "after an outage, members have a whole lease to reconnect", faults=("member_stalls",), nodes=3
+)
 def no_grace_after_outage(patches: Patches) -> None:
     patches.replace(LeaseClock, "grace_until_ms", lambda *_: 0)
 
@@ -282,6 +353,10 @@ def no_grace_after_outage(patches: Patches) -> None:
 # ---- proof of a stop ----
 
 
+@_mutant(
+    "a state file proves a stop only if it was written after that stop",
+    faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
+)
 def state_file_is_proof(patches: Patches) -> None:
     """As if finding the file on another boot showed that its process has ended."""
 
@@ -297,11 +372,18 @@ def state_file_is_proof(patches: Patches) -> None:
     patches.wrap(FailsafeRunner, "follow_lease", follow_lease)
 
 
+@_mutant(
+    "the proof of a stop says nothing about the member's later processes",
+    faults=(*CUT_OFF, "hosts_shut_down", "member_is_cloned", "member_is_cloned"),
+)
 def old_stop_is_proof(patches: Patches) -> None:
     patches.replace(failsafe, "fingerprint", lambda _: "00")
     patches.replace(registration, "fingerprint", lambda _: "00")
 
 
+@_mutant(
+    "a former primary may outlast a stopped successor by one promise", faults=("hosts_shut_down",)
+)
 def stop_ends_wait_at_once(patches: Patches) -> None:
     def settle(original: Original, record: Failsafe, *args: Any) -> Any:
         settled = original(record, *args)
@@ -309,193 +391,3 @@ def stop_ends_wait_at_once(patches: Patches) -> None:
         return original(failsafe.former_stopped(settled), *args) if is_shorter else settled
 
     patches.wrap(failsafe, "settle", settle)
-
-
-CUT_OFF = ("members_lose_the_nodes",)
-SLOW = (*CUT_OFF, "slow_path_between_members")
-JOINS = (*CUT_OFF, "member_joins", "member_joins", "member_joins")
-COPIES = ("copy_takes_the_incarnation",)
-_mutant = partial(Mutant, failsafe=True, faults=CUT_OFF)
-
-FAILSAFE_MUTANTS = (
-    _mutant(
-        name="extension-from-answer",
-        safeguard="an extension runs from before the request, not from the answer",
-        change=extension_from_answer,
-        faults=SLOW,
-    ),
-    _mutant(
-        name="promise-without-margins",
-        safeguard="a promise is longer, and an extension shorter, than the lease",
-        change=promise_without_margins,
-        drift_ppm=50_000,
-    ),
-    _mutant(
-        name="one-promise-suffices",
-        safeguard="an extension needs a promise from every other successor",
-        change=one_promise_suffices,
-    ),
-    _mutant(
-        name="no-failsafe-limit",
-        safeguard="promises extend a lease only up to the limit",
-        change=no_limit,
-    ),
-    _mutant(
-        name="late-promise-revives",
-        safeguard="a deadline that has passed is never extended",
-        change=late_promise_revives,
-        faults=(*CUT_OFF, "slow_path_between_members", *("cut_path_between_members",) * 4),
-        rapid_faults=True,
-    ),
-    _mutant(
-        name="promises-to-old-terms",
-        safeguard="a member that knows a later term promises nothing, so that it can take over",
-        change=promises_to_old_terms,
-        faults=("member_stalls",),
-        nodes=3,
-    ),
-    _mutant(
-        name="grant-ignores-promises",
-        safeguard="a member takes up no grant before its promises have ended",
-        change=grant_ignores_promises,
-    ),
-    _mutant(
-        name="restart-forgets-promises",
-        safeguard="a restarted member waits for the promises of its earlier process",
-        change=restart_forgets_promises,
-    ),
-    _mutant(
-        name="acknowledged-while-extended",
-        safeguard="the owner acknowledges a new set only when no promise extends its lease",
-        change=acknowledged_while_extended,
-        faults=("member_joins",),
-    ),
-    _mutant(
-        name="reported-while-promising",
-        safeguard="a member reports the former primary as stopped only after its promises",
-        change=reported_while_promising,
-    ),
-    _mutant(
-        name="handoff-forgets-extension",
-        safeguard="a reloaded agent knows which part of its deadline comes from promises",
-        change=handoff_forgets_extension,
-        faults=(*CUT_OFF, "agent_is_reloaded"),
-        agents=True,
-    ),
-    _mutant(
-        name="link-test-is-a-promise",
-        safeguard="the answer to a test of the links extends nothing",
-        change=link_test_is_a_promise,
-    ),
-    _mutant(
-        name="extends-without-incarnation",
-        safeguard="a primary extends its lease only while it holds its registered incarnation",
-        change=extends_without_incarnation,
-        faults=COPIES,
-        agents=True,
-    ),
-    _mutant(
-        name="takes-up-without-incarnation",
-        safeguard="only the process with the confirmed incarnation follows a former primary",
-        change=takes_up_without_incarnation,
-        faults=COPIES,
-        agents=True,
-    ),
-    _mutant(
-        name="any-incarnation-promises",
-        safeguard="a process promises only for the incarnation that it holds",
-        change=any_incarnation_promises,
-        faults=COPIES,
-        agents=True,
-    ),
-    _mutant(
-        name="unregistered-are-eligible",
-        safeguard="a member that has not registered, such as an older release, is granted nothing",
-        change=unregistered_are_eligible,
-        faults=(*CUT_OFF, *("member_is_downgraded",) * 10),
-    ),
-    _mutant(
-        name="registered-owner-not-awaited",
-        safeguard="an owner from before the mode may outlast its lease once it has registered",
-        change=registered_owner_not_awaited,
-        faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
-    ),
-    _mutant(
-        name="limit-lowered-at-once",
-        safeguard="a longer limit stays in force until the owner has acknowledged the shorter one",
-        change=limit_lowered_at_once,
-        faults=("operator_changes_an_unreachable_group",),
-    ),
-    _mutant(
-        name="unconfirmed-are-eligible",
-        safeguard="only a successor that every running primary knows is granted the slot",
-        change=unconfirmed_are_eligible,
-        faults=JOINS,
-    ),
-    _mutant(
-        name="confirmed-despite-former",
-        safeguard="a new owner confirms no successor while a former primary may be running",
-        change=confirmed_despite_former,
-        faults=JOINS,
-    ),
-    _mutant(
-        name="unconfirmed-may-report",
-        safeguard="only a confirmed successor can show that the former primary has stopped",
-        change=unconfirmed_may_report,
-        faults=JOINS,
-    ),
-    _mutant(
-        name="clone-is-same-successor",
-        safeguard="a process with another incarnation is a new successor",
-        change=clone_is_same_successor,
-        faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
-    ),
-    _mutant(
-        name="turned-off-at-once",
-        safeguard="failsafe mode stays in force until the owner has acknowledged its end",
-        change=turned_off_at_once,
-        faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
-    ),
-    _mutant(
-        name="restore-ignores-limit",
-        safeguard="a restored cluster waits for the failsafe limit",
-        change=restore_ignores_limit,
-        faults=(*CUT_OFF, *("restore_from_backup",) * 5),
-    ),
-    _mutant(
-        name="limit-not-awaited",
-        safeguard="without a report, a former primary counts as running until its limit",
-        change=limit_not_awaited,
-    ),
-    _mutant(
-        name="deleted-name-reused",
-        safeguard="a deleted group keeps its name while a former primary may be running",
-        change=deleted_name_reused,
-        faults=(*CUT_OFF, *("operator_recreates_a_failsafe_group",) * 5),
-    ),
-    _mutant(
-        name="state-file-is-proof",
-        safeguard="a state file proves a stop only if it was written after that stop",
-        change=state_file_is_proof,
-        faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
-    ),
-    _mutant(
-        name="old-stop-is-proof",
-        safeguard="the proof of a stop says nothing about the member's later processes",
-        change=old_stop_is_proof,
-        faults=(*CUT_OFF, "hosts_shut_down", "member_is_cloned", "member_is_cloned"),
-    ),
-    _mutant(
-        name="stop-ends-wait-at-once",
-        safeguard="a former primary may outlast a stopped successor by one promise",
-        change=stop_ends_wait_at_once,
-        faults=("hosts_shut_down",),
-    ),
-    _mutant(
-        name="no-grace-after-outage",
-        safeguard="after an outage, members have a whole lease to reconnect",
-        change=no_grace_after_outage,
-        faults=("member_stalls",),
-        nodes=3,
-    ),
-)

@@ -1,7 +1,6 @@
 """Mutants of the client runner, the agent, its guardian and its witness."""
 
 import logging
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -18,12 +17,16 @@ from coord.client.member.runner import SessionRunner
 from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.env.kernel import current
-from coord.sim.mutants.base import Mutant
-from coord.sim.patches import Patches
-
-Original = Callable[..., Any]
+from coord.sim.mutants.base import mutant
+from coord.sim.patches import Original, Patches
 
 
+@mutant(
+    "the next agent gets the end of the lease as a clock reading",
+    faults=("reload_with_slow_disk", "isolate_member"),
+    agents=True,
+    fault_scale=1.5,
+)
 def handoff_as_time_left(patches: Patches) -> None:
     async def open_(original: Original, self: GuardianClient) -> Any:
         handoff = await original(self)
@@ -40,6 +43,12 @@ def handoff_as_time_left(patches: Patches) -> None:
     patches.wrap(ManagedMember, "__init__", init)
 
 
+@mutant(
+    "the guardian gets the kill deadline as a clock reading",
+    faults=("delay_guardian_messages", "freeze_agent", "program_ignores_sigterm"),
+    agents=True,
+    fault_scale=1.5,
+)
 def deadline_as_time_left(patches: Patches) -> None:
     def shifted(message: dict[str, Any], sign: int) -> dict[str, Any]:
         # "fuse" is the guardian protocol's key for the kill deadline.
@@ -54,12 +63,23 @@ def deadline_as_time_left(patches: Patches) -> None:
     patches.wrap(Jobs, "handle", lambda handle, self, sent: handle(self, shifted(sent, 1)))
 
 
+@mutant(
+    "a blocked log does not delay the guardian's kill",
+    faults=("block_log", "freeze_agent", "isolate_member"),
+    agents=True,
+    fault_scale=1.5,
+)
 def log_before_kill(patches: Patches) -> None:
     """Also removes the parent's and the agent's backstop, which would kill such a guardian."""
     patches.replace(SimGuardian, "log", lambda self, text: current().kernel.write_log())
     patches.replace(KillDeadline, "backstop", lambda self, now: KillDeadline((1 << 62, 1 << 62)))
 
 
+@mutant(
+    "a state directory from another boot proves no death",
+    faults=("clone_state_directory",),
+    agents=True,
+)
 def copied_state_is_death(patches: Patches) -> None:
     def trusted(original: Original, stored: Any, here: Any, alive: Any) -> Any:
         rebooted = stored["boot"] != here["boot"]
@@ -68,10 +88,20 @@ def copied_state_is_death(patches: Patches) -> None:
     patches.wrap(registry, "trusted", trusted)
 
 
-def error_is_death(patches: Patches) -> None:
+@mutant(
+    "an error while inspecting a process proves no death",
+    faults=("process_inspection_fails", "kill_agent"),
+    witnessed=True,
+)
+def inspection_error_is_death(patches: Patches) -> None:
     patches.wrap(procfs, "alive", lambda alive, *process: bool(alive(*process)))
 
 
+@mutant(
+    "a program has ended only when all its child processes have exited",
+    faults=("program_crashes", "operator_moves_a_slot"),
+    agents=True,
+)
 def orphans_survive(patches: Patches) -> None:
     def kill(original: Original, self: Jobs, *, expired: bool) -> None:
         if not any(job.main and job.result for job in self._jobs.values()):
@@ -80,6 +110,11 @@ def orphans_survive(patches: Patches) -> None:
     patches.wrap(Jobs, "_kill", kill)
 
 
+@mutant(
+    "the session runner releases a slot only after on_demote has returned",
+    faults=("operator_moves_a_slot", "program_ignores_sigterm"),
+    agents=True,
+)
 def runner_does_not_wait(patches: Patches) -> None:
     def carry_out(original: Original, self: SessionRunner, action: Any) -> None:
         original(self, action)
@@ -89,94 +124,32 @@ def runner_does_not_wait(patches: Patches) -> None:
     patches.wrap(SessionRunner, "_execute", carry_out)
 
 
+@mutant(
+    "a blocked log does not delay on_demote",
+    faults=("block_log", "isolate_member"),
+    fault_scale=1.5,
+)
 def runner_log_blocks(patches: Patches) -> None:
     for module in (runner, joining):
         patches.replace(module, "log", logging.getLogger("coord.sim.unqueued"))
 
 
+@mutant(
+    "the supervisor reports a stop only after the program has stopped",
+    faults=("operator_moves_a_slot", "program_ignores_sigterm"),
+    agents=True,
+)
 def supervisor_does_not_wait(patches: Patches) -> None:
     patches.wrap(Supervisor, "demoted", lambda demoted, *args: [*demoted(*args), Stopped()])
 
 
+@mutant(
+    "the lease cuts the program's stop timeout short",
+    faults=("isolate_member", "freeze_agent", "program_ignores_sigterm"),
+    agents=True,
+    fault_scale=1.5,
+)
 def kill_after_stop_timeout(patches: Patches) -> None:
     patches.replace(
         Supervisor, "_kill_deadline_ms", lambda self: self._until_ms + self.rules.stop_timeout_ms
     )
-
-
-HOST_MUTANTS = (
-    Mutant(
-        name="handoff-as-time-left",
-        safeguard="the next agent gets the end of the lease as a clock reading",
-        change=handoff_as_time_left,
-        faults=("reload_with_slow_disk", "isolate_member"),
-        agents=True,
-        fault_scale=1.5,
-    ),
-    Mutant(
-        name="deadline-as-time-left",
-        safeguard="the guardian gets the kill deadline as a clock reading",
-        change=deadline_as_time_left,
-        faults=("delay_guardian_messages", "freeze_agent", "program_ignores_sigterm"),
-        agents=True,
-        fault_scale=1.5,
-    ),
-    Mutant(
-        name="log-before-kill",
-        safeguard="a blocked log does not delay the guardian's kill",
-        change=log_before_kill,
-        faults=("block_log", "freeze_agent", "isolate_member"),
-        agents=True,
-        fault_scale=1.5,
-    ),
-    Mutant(
-        name="copied-state-is-death",
-        safeguard="a state directory from another boot proves no death",
-        change=copied_state_is_death,
-        faults=("clone_state_directory",),
-        agents=True,
-    ),
-    Mutant(
-        name="inspection-error-is-death",
-        safeguard="an error while inspecting a process proves no death",
-        change=error_is_death,
-        faults=("process_inspection_fails", "kill_agent"),
-        witnessed=True,
-    ),
-    Mutant(
-        name="orphans-survive",
-        safeguard="a program has ended only when all its child processes have exited",
-        change=orphans_survive,
-        faults=("program_crashes", "operator_moves_a_slot"),
-        agents=True,
-    ),
-    Mutant(
-        name="runner-does-not-wait",
-        safeguard="the session runner releases a slot only after on_demote has returned",
-        change=runner_does_not_wait,
-        faults=("operator_moves_a_slot", "program_ignores_sigterm"),
-        agents=True,
-    ),
-    Mutant(
-        name="runner-log-blocks",
-        safeguard="a blocked log does not delay on_demote",
-        change=runner_log_blocks,
-        faults=("block_log", "isolate_member"),
-        fault_scale=1.5,
-    ),
-    Mutant(
-        name="supervisor-does-not-wait",
-        safeguard="the supervisor reports a stop only after the program has stopped",
-        change=supervisor_does_not_wait,
-        faults=("operator_moves_a_slot", "program_ignores_sigterm"),
-        agents=True,
-    ),
-    Mutant(
-        name="kill-after-stop-timeout",
-        safeguard="the lease cuts the program's stop timeout short",
-        change=kill_after_stop_timeout,
-        faults=("isolate_member", "freeze_agent", "program_ignores_sigterm"),
-        agents=True,
-        fault_scale=1.5,
-    ),
-)

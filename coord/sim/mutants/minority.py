@@ -1,6 +1,5 @@
 """Mutants of the rules that keep primaries in their roles while a minority of nodes is troubled."""
 
-from collections.abc import Callable
 from typing import Any
 
 from coord.client.transport import hedging
@@ -11,14 +10,15 @@ from coord.engine.raft.replication import Replicator
 from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.stepper import Stepper
 from coord.errors import TooMuch
-from coord.sim.mutants.base import Mutant
-from coord.sim.patches import Patches
+from coord.sim.mutants.base import mutant
+from coord.sim.patches import Original, Patches
 
 
+@mutant("a leader with a nearly full disk still renews leases", troubles=("disk_nearly_full",))
 def low_disk_refuses_renewals(patches: Patches) -> None:
     """The leader also stays, as if no peer had more space. A handover would hide the refusals."""
 
-    def propose(original: Callable[..., Any], self: Stepper, command: bytes) -> Any:
+    def propose(original: Original, self: Stepper, command: bytes) -> Any:
         if self.low_on_space:
             raise TooMuch("the disk is nearly full")
         return original(self, command)
@@ -27,72 +27,36 @@ def low_disk_refuses_renewals(patches: Patches) -> None:
     patches.replace(Handover, "_roomier", lambda _: [])
 
 
+@mutant("a leader with a slow disk hands over", troubles=("disk_slow",))
 def slow_disk_keeps_leader(patches: Patches) -> None:
     patches.replace(Handover, "choose_successor", lambda _: None)
     patches.replace(SlowLinks, "choose_invitee", lambda *_: None)
 
 
+@mutant("a leader with slow links is replaced", troubles=("links_delayed",))
 def slow_links_keep_leader(patches: Patches) -> None:
     patches.replace(SlowLinks, "choose_invitee", lambda *_: None)
 
 
-def snapshot_is_not_paced(patches: Patches) -> None:
+@mutant("a snapshot on a slow link does not delay heartbeats", slow_transfer=True)
+def snapshot_not_paced(patches: Patches) -> None:
     for name in ("MIN_BYTES", "PIECE_BYTES"):
         patches.replace(window, name, window.MAX_BYTES)
     patches.replace(snapshot_transfer, "CHUNK_BYTES", window.MAX_BYTES)
 
 
+@mutant("a snapshot transfer resumes on a new link", slow_transfer=True)
 def transfer_restarts(patches: Patches) -> None:
-    def on_connection(original: Callable[..., Any], self: Replicator, *args: Any) -> None:
+    def on_connection(original: Original, self: Replicator, *args: Any) -> None:
         self._receiver.reset()
         original(self, *args)
 
     patches.wrap(Replicator, "on_connection", on_connection)
 
 
-def only_two_nodes_are_tried(patches: Patches) -> None:
-    def next_attempt_ms(original: Callable[..., Any], lease: hedging.Lease, *args: Any) -> Any:
+@mutant("a member tries every node within its lease", troubles=("frozen",), nodes=5)
+def two_nodes_tried(patches: Patches) -> None:
+    def next_attempt_ms(original: Original, lease: hedging.Lease, *args: Any) -> Any:
         return max(lease.ends_ms, original(lease, *args))
 
     patches.wrap(hedging, "next_attempt_ms", next_attempt_ms)
-
-
-MINORITY_MUTANTS = (
-    Mutant(
-        name="low-disk-refuses-renewals",
-        safeguard="a leader with a nearly full disk still renews leases",
-        change=low_disk_refuses_renewals,
-        troubles=("disk_nearly_full",),
-    ),
-    Mutant(
-        name="slow-disk-keeps-leader",
-        safeguard="a leader with a slow disk hands over",
-        change=slow_disk_keeps_leader,
-        troubles=("disk_slow",),
-    ),
-    Mutant(
-        name="slow-links-keep-leader",
-        safeguard="a leader with slow links is replaced",
-        change=slow_links_keep_leader,
-        troubles=("links_delayed",),
-    ),
-    Mutant(
-        name="snapshot-not-paced",
-        safeguard="a snapshot on a slow link does not delay heartbeats",
-        change=snapshot_is_not_paced,
-        slow_transfer=True,
-    ),
-    Mutant(
-        name="transfer-restarts",
-        safeguard="a snapshot transfer resumes on a new link",
-        change=transfer_restarts,
-        slow_transfer=True,
-    ),
-    Mutant(
-        name="two-nodes-tried",
-        safeguard="a member tries every node within its lease",
-        change=only_two_nodes_are_tried,
-        troubles=("frozen",),
-        nodes=5,
-    ),
-)
