@@ -8,8 +8,9 @@ Record and field names match the messages in proto/coord/store/v1 and cannot cha
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from enum import IntEnum
+from typing import Any
 
 from coord.core import levels
 from coord.core.ids import (
@@ -549,32 +550,9 @@ class State:
         """
         self.unshared = {}
         # Not dict(...): that inserts key by key as soon as one was ever deleted.
-        return State(
-            settings=self.settings,
-            applied=self.applied,
-            digest=self.digest,
-            highest_term=self.highest_term,
-            last_handle=self.last_handle,
-            groups=self.groups.copy(),
-            members=self.members.copy(),
-            sessions=self.sessions.copy(),
-            handles=self.handles.copy(),
-            renewed=self.renewed.copy(),
-            closed_places=self.closed_places.copy(),
-            history=self.history.copy(),
-            audit=self.audit,
-            requests=self.requests.copy(),
-            seeded=self.seeded,
-            drills=self.drills.copy(),
-            appointments=self.appointments.copy(),
-            quiet_ms=self.quiet_ms,
-            awaited=self.awaited.copy(),
-            roster=self.roster,
-            feature_level=self.feature_level,
-            receipt_key=self.receipt_key,
-            marks=self.marks,
-            rollback=self.rollback,
-        )
+        values = (getattr(self, declared.name) for declared in fields(self))
+        parts: list[Any] = [value.copy() if isinstance(value, dict) else value for value in values]
+        return State(*parts)
 
     def permanent_groups(self) -> dict[GroupName, Group]:
         """The groups that an operator or a configuration file has created."""
@@ -584,6 +562,10 @@ class State:
         """The member's live session, if it has one."""
         record = self.members.get(group, {}).get(member)
         return None if record is None else self.sessions.get(record.session)
+
+    def sessions_in(self, group: GroupName) -> list[Session]:
+        members = self.members.get(group, {}).values()
+        return [self.sessions[one.session] for one in members if one.session in self.sessions]
 
     def owner_of(self, group: GroupName, slot: SlotIndex = SlotIndex(0)) -> Session | None:
         record = self.groups.get(group)

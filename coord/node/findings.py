@@ -13,13 +13,13 @@ from collections.abc import Iterable, Sequence
 from google.protobuf.message import DecodeError
 
 from coord.core.nodes import Roster
+from coord.engine.storage.files import replace_file
 from coord.interfaces import Disk
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")
 
 NAME = "findings"
-NEW = "findings.new"
 
 
 def is_fatal(finding: peer_pb2.Divergence) -> bool:
@@ -84,12 +84,7 @@ class FatalFindings:
         """After a failure, the next update tries again."""
         data = peer_pb2.NodeReport(divergences=self.by_node.values()).SerializeToString()
         try:
-            if NEW in disk.names():
-                disk.remove(NEW)
-            disk.append(NEW, data)
-            disk.sync(NEW)
-            disk.rename(NEW, NAME)
-            disk.sync_names()
+            replace_file(disk, NAME, data)
         except OSError as error:
             log.error(f"the file '{NAME}' cannot be written", extra={"why": str(error)})
         else:

@@ -498,8 +498,6 @@ class Leader:
                     if self._just_started and state.receipt_key not in (b"", self._receipt_key):
                         self._opens_from_ms = now_ms + RECONNECT_MS
                     self._just_started = False
-                case _:
-                    pass
         while len(self._granted_ms) > REQUESTS_MAX:
             del self._granted_ms[next(iter(self._granted_ms))]
         if (

@@ -513,8 +513,6 @@ class Replica:
                         self._series.on_answer(self._now_ms())
                 case Passed(tokens):
                     self._pending.remove_barriers(tokens)
-                case _:
-                    pass
 
     def _answer_skipped(self, events: list[Event]) -> None:
         """After a snapshot: answers pending requests that were applied in skipped entries."""

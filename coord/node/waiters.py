@@ -172,8 +172,6 @@ class Waiters:
                     changed |= self._by_group[group]
                 case Opened(session) if session.id in self._streams:
                     self._opened(session)
-                case _:
-                    pass
         for handle in changed:
             attached = self._attached.get(handle)
             if attached is not None and handle in state.sessions:
@@ -232,8 +230,6 @@ class Waiters:
                 if attached is not None and owner in state.sessions:
                     session = state.sessions[owner]
                     attached.stream.release_requested(session, slot, term, timeout_ms, reason)
-            case _:
-                pass
 
     def _acknowledge(self, state: State, renewed: Renewed) -> None:
         acks: dict[MemberStream, list[tuple[SessionId, int]]] = defaultdict(list)

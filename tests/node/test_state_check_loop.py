@@ -139,7 +139,7 @@ def test_half_of_the_voters_are_no_majority_and_the_first_finding_is_kept():
 
 async def test_a_peers_rollback_is_announced_at_once_and_outlasts_a_restart(node):
     disk = MemoryDisk()
-    disk.append(findings.NEW, b"left over")
+    disk.append(f"{findings.NAME}.new", b"left over")
     node.check.load_findings(disk)
     node.receive(NodeReport(node="n2", applied_index=9), NodeReport(node="n2", start_index=1))
     await node.run()

@@ -21,7 +21,7 @@ from coord.core.commands import (
 )
 from coord.core.events import NodesChanged
 from coord.core.fsm import restarts
-from coord.core.fsm.transaction import Transaction, rejected
+from coord.core.fsm.transaction import Transaction, rejected, trim_slots
 from coord.core.ids import NO_SESSION, GroupName, WallMs
 from coord.core.levels import CONFIGURE_LEVEL, STOP_PROOF_LEVEL
 from coord.core.records import replace
@@ -141,12 +141,10 @@ def spec_from_file(group: Group, seeded: Collection[GroupName]) -> GroupSpec:
 
 def update_group(txn: Transaction, group: Group, spec: GroupSpec, from_file: GroupSpec) -> None:
     slots = group.slots + (Slot(),) * (spec.slots - len(group.slots))
-    while len(slots) > spec.slots and slots[-1].owner == NO_SESSION:
-        slots = slots[:-1]
     txn.state.groups[group.name] = replace(
         group,
         spec=spec,
-        slots=slots,
+        slots=trim_slots(slots, spec.slots),
         generation=group.generation + 1,
         from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
     )

@@ -169,6 +169,5 @@ def _waiters(txn: Transaction, group: Group) -> list[Session]:
     """The sessions that may get another slot, oldest first."""
     state = txn.state
     load = Counter(slot.owner for slot in txn.slots(group.name))
-    handles = sorted(member.session for member in state.members[group.name].values())
-    sessions = (state.sessions[handle] for handle in handles if handle != NO_SESSION)
+    sessions = sorted(state.sessions_in(group.name), key=lambda session: session.handle)
     return [one for one in sessions if not why_ineligible_by_state(state, one, load[one.handle])]

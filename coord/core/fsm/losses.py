@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from coord.core.commands import ReportLoss
 from coord.core.events import EvidenceAdded
+from coord.core.fsm.serving import put_transition
 from coord.core.fsm.transaction import Transaction
 from coord.core.history import append_transition, with_report
 from coord.core.levels import SERVING_LEVEL
@@ -26,8 +27,7 @@ def report(txn: Transaction, command: ReportLoss) -> Outcome:
             state.history[command.group] = append_transition(past, new)
             txn.events.append(EvidenceAdded(command.group))
         case Transition() as new:
-            past = state.history[command.group]
-            state.history[command.group] = tuple([new if t.index == new.index else t for t in past])
+            put_transition(state, new)
             txn.events.append(EvidenceAdded(command.group))
     return Outcome()
 

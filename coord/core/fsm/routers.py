@@ -136,5 +136,5 @@ def has_lost_successor(state: State, group: Group) -> bool:
         return target is None or bool(target.refused)
     if slot.release.cause != Cause.DRAINED:
         return False
-    sessions = (state.sessions.get(member.session) for member in state.members[group.name].values())
-    return not any(one and one.handle != slot.owner and is_eligible(state, one) for one in sessions)
+    sessions = state.sessions_in(group.name)
+    return not any(one.handle != slot.owner and is_eligible(state, one) for one in sessions)

@@ -68,7 +68,7 @@ def _confirm(state: State, name: GroupName, taken: Taken) -> list[Event]:
             if transition.starting or transition.acknowledged_ms >= max(1, taken.delay_ms):
                 return []
             updated = replace(transition, acknowledged_ms=max(1, taken.delay_ms))
-            _put_transition(state, updated)
+            put_transition(state, updated)
             return [TakenOver(updated)]
     return []
 
@@ -150,10 +150,10 @@ def _end_starts(
         new = replace(new, unserved_ms=max(new.unserved_ms, delay_ms))
     elif not new.starting and not new.unserved_ms:
         new = replace(new, acknowledged_ms=delay_ms)
-    _put_transition(state, new)
+    put_transition(state, new)
     return new
 
 
-def _put_transition(state: State, new: Transition) -> None:
+def put_transition(state: State, new: Transition) -> None:
     history = state.history[new.group]
     state.history[new.group] = tuple([new if one.index == new.index else one for one in history])

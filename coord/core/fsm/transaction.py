@@ -320,7 +320,7 @@ class Transaction:
             self._end_starts(group, causes)
         for group, slots in self._slots.items():
             record = self.state.groups[group]
-            self.state.groups[group] = replace(record, slots=_trim_slots(slots, record.spec.slots))
+            self.state.groups[group] = replace(record, slots=trim_slots(slots, record.spec.slots))
             before = self._before[group]
             self.events.append(SlotsChanged(group, tuple(before)))
             self._record_transition(group, before, slots)
@@ -426,7 +426,7 @@ def _is_move(old: Slot, new: Slot) -> bool:
     return old.owner != new.owner or (is_notable and old.term != new.term)
 
 
-def _trim_slots(slots: list[Slot], configured: int) -> tuple[Slot, ...]:
+def trim_slots(slots: Sequence[Slot], configured: int) -> tuple[Slot, ...]:
     """Drops trailing slots beyond the configured number once they are vacant."""
     count = len(slots)
     while count > configured and slots[count - 1].owner == NO_SESSION:

@@ -276,8 +276,8 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
             member=member[:60],
         )
     session = view.state.sessions.get(record.session)
-    owned = [index for index, slot in enumerate(group.slots) if session and _owns(slot, session)]
-    if owned:
+    owned = [index for index, slot in enumerate(group.slots) if slot.owner == record.session]
+    if session and owned:
         lines = [_describe_slot(view, group, index) for index in owned[:4]]
         if len(owned) > 4:
             lines.append(f"... and it owns {len(owned) - 4} more slots")
@@ -310,10 +310,6 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
     return Explanation(
         summary=tuple(lines), verdicts=_merge_verdicts(ranking, unfit), successor=successor
     )
-
-
-def _owns(slot: Slot, session: Session) -> bool:
-    return slot.owner == session.handle
 
 
 def _why_stays(view: View, group: Group, other: Session) -> str:
@@ -400,8 +396,7 @@ def _describe_not_serving(slot: Slot, owner: Session) -> str:
 def _find_lost_sessions(view: View, group: Group, what_if: str) -> frozenset[Handle]:
     """The sessions that `what_if` removes. Raises NotFound for an unknown member, zone or
     region."""
-    members = view.state.members.get(group.name, {}).values()
-    live = [view.state.sessions[m.session] for m in members if m.session != NO_SESSION]
+    live = view.state.sessions_in(group.name)
     match what_if.split():
         case []:
             return frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NO_SESSION)

@@ -70,7 +70,7 @@ def list_unregistered(state: State, group: Group, wall_ms: int) -> list[Session]
         return []
     return [
         session
-        for session in _live_sessions(state, group)
+        for session in state.sessions_in(group.name)
         if not (session.lock or failsafe.is_registered(record, session))
         and not _is_registering(state, record, session, wall_ms)
     ]
@@ -108,11 +108,6 @@ def _is_registering(state: State, record: Failsafe, session: Session, wall_ms: i
     """Whether the session is new, or has sent no heartbeat since the mode or the set changed."""
     is_new = abs(wall_ms - session.opened_at_ms) < session.ttl_ms
     return is_new or state.renewed[session.handle][0] < record.version
-
-
-def _live_sessions(state: State, group: Group) -> list[Session]:
-    members = state.members.get(group.name, {}).values()
-    return [state.sessions[m.session] for m in members if m.session in state.sessions]
 
 
 def _known_to_former(record: Failsafe) -> list[Successor]:

@@ -39,10 +39,8 @@ def fair_shares(slots: int, recipients: Sequence[Recipient]) -> dict[Handle, int
         if assigned == 0:
             # Less than one slot each is left: the largest remainders get one first.
             order = sorted(available, key=lambda member: -(exact[member.handle] % 1))
-            for member in order:
-                if left and (not member.capacity or result[member.handle] < member.capacity):
-                    result[member.handle] += 1
-                    left -= 1
+            for member in order[:left]:
+                result[member.handle] += 1
             break
         left -= assigned
         available = [r for r in available if not r.capacity or result[r.handle] < r.capacity]
@@ -52,47 +50,18 @@ def fair_shares(slots: int, recipients: Sequence[Recipient]) -> dict[Handle, int
 def spread(
     vacant: Sequence[SlotIndex], owned: Mapping[Handle, int], recipients: Sequence[Recipient]
 ) -> dict[SlotIndex, Handle]:
-    """Assigns vacant slots to the members that are furthest below their share."""
+    """Assigns vacant slots to the members that are furthest below their share. The shares add
+    up to all slots, so some stay vacant only if no member has capacity left."""
     total = len(vacant) + sum(owned.get(member.handle, 0) for member in recipients)
     shares = fair_shares(total, recipients)
-    missing = {r.handle: shares[r.handle] - owned.get(r.handle, 0) for r in recipients}
-    result: dict[SlotIndex, Handle] = {}
-    order = iter(vacant)
-    for member in sorted(recipients, key=lambda member: -missing[member.handle]):
-        for _ in range(max(0, missing[member.handle])):
-            slot = next(order, None)
-            if slot is None:
-                return result
-            result[slot] = member.handle
-    # Some members own more than their share. The rest goes to those with spare capacity.
-    rest = list(order)
-    for slot, member in zip(rest, _round_robin(recipients, owned, result, len(rest)), strict=False):
-        result[slot] = member.handle
-    return result
+    return dict(zip(vacant, _receivers(shares, owned), strict=False))
 
 
-def _round_robin(
-    recipients: Sequence[Recipient],
-    owned: Mapping[Handle, int],
-    assigned: Mapping[SlotIndex, Handle],
-    limit: int,
-) -> list[Recipient]:
-    count = {member.handle: owned.get(member.handle, 0) for member in recipients}
-    for handle in assigned.values():
-        count[handle] += 1
-    order: list[Recipient] = []
-    while len(order) < limit:
-        free = [
-            r
-            for r in recipients
-            if r.weight > 0 and (not r.capacity or count[r.handle] < r.capacity)
-        ]
-        if not free:
-            break
-        member = min(free, key=lambda r: count[r.handle] / r.weight)
-        count[member.handle] += 1
-        order.append(member)
-    return order
+def _receivers(shares: Mapping[Handle, int], owned: Mapping[Handle, int]) -> list[Handle]:
+    """Each member once for every slot that it lacks, beginning with the one that lacks most."""
+    missing = {handle: share - owned.get(handle, 0) for handle, share in shares.items()}
+    order = sorted(missing, key=lambda handle: -missing[handle])
+    return [handle for handle in order for _ in range(missing[handle])]
 
 
 def rebalance(
@@ -102,20 +71,14 @@ def rebalance(
     member is more than one slot off, so that rounding cannot cause endless moves."""
     owned = {member.handle: len(slots_of.get(member.handle, ())) for member in recipients}
     shares = fair_shares(sum(owned.values()), recipients)
-    receivers = [
-        member.handle
-        for member in sorted(recipients, key=lambda r: owned[r.handle] - shares[r.handle])
-        for _ in range(max(0, shares[member.handle] - owned[member.handle]))
-    ]
     surplus = [
         slot
         for member in recipients
         for slot in slots_of.get(member.handle, ())[shares[member.handle] :]
-        if owned[member.handle] > shares[member.handle]
     ]
     off_by = max((abs(owned[r.handle] - shares[r.handle]) for r in recipients), default=0)
     idle = any(owned[r.handle] == 0 and shares[r.handle] > 0 for r in recipients)
     overloaded = any(0 < r.capacity < owned[r.handle] for r in recipients)
     if off_by <= 1 and not idle and not overloaded:
         return []
-    return list(zip(surplus, receivers, strict=False))
+    return list(zip(surplus, _receivers(shares, owned), strict=False))

@@ -231,8 +231,6 @@ class Planner:
                 case TakenOver(transition):
                     if (following := self._drain_queue.next_after(transition.group)) is not None:
                         self.touch(following)
-                case _:
-                    pass
 
     def touch(self, group: GroupName) -> None:
         """Marks a group to be checked in the next pass, for example after a member's report
@@ -396,9 +394,7 @@ class Planner:
             f"{names} sent no heartbeat for {detect_ms} ms: {_describe_grants(view, command)}",
         )
 
-    def complete(
-        self, view: View, command: Transfer, *, detect_ms: int = 0, actor: str = ""
-    ) -> Transfer:
+    def complete(self, view: View, command: Transfer, *, detect_ms: int = 0) -> Transfer:
         """Adds grants to a transfer's endings and releases, so that the slots change owner in one
         entry."""
         state = view.state
@@ -443,7 +439,7 @@ class Planner:
                         choice,
                         reason,
                     ),
-                    actor=released.actor if released else actor,
+                    actor=released.actor if released else "",
                     verdicts=choice.verdicts[:VERDICTS_RECORDED],
                 )
             )

@@ -8,7 +8,7 @@ from dataclasses import replace
 from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, may_lack_data, why_ineligible_by_state
-from coord.core.ids import NO_SESSION, GroupName, MemberId, MonoMs, SlotIndex
+from coord.core.ids import GroupName, MemberId, MonoMs, SlotIndex
 from coord.core.levels import LINEAGE_LEVEL
 from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
 from coord.core.planning.catch_up import why_behind
@@ -42,9 +42,7 @@ def _get_live_session(view: View, group: Group, member: str) -> Session:
     session = view.state.session_of(group.name, MemberId(member))
     if session is not None:
         return session
-    live = sorted(
-        m.id for m in view.state.members.get(group.name, {}).values() if m.session != NO_SESSION
-    )
+    live = sorted(session.member for session in view.state.sessions_in(group.name))
     raise Conflict(
         f"member '{member}' of group '{group.name}' is not live (live: "
         f"{', '.join(live) or 'none'}); start it, or name another",
@@ -61,11 +59,6 @@ def _check_quiet_period(view: View, name: GroupName) -> None:
             f"coordctl watch {name}; or, {END_RESTORE_WAIT}",
             group=name,
         )
-
-
-def _why_ineligible(view: View, group: Group, slot: SlotIndex, session: Session) -> str:
-    """Why this member is not eligible for the slot. Empty if it is."""
-    return rank_for(view, group, [slot]).rejections.get(session.member, "")
 
 
 def _check_grantable(
@@ -290,7 +283,7 @@ def list_losses(
 ) -> list[str]:
     """The known risks of making `target` the primary."""
     losses = []
-    problem = _why_ineligible(view, group, slot, target)
+    problem = rank_for(view, group, [slot]).rejections.get(target.member)
     # The risk of overriding failsafe mode is listed below.
     if problem and not (now and problem == failsafe.why_ineligible(view.state, target)):
         losses.append(f"{target.member}: {problem}")

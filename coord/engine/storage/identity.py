@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass
 from hashlib import sha256
 
 from coord.core.ids import NodeName
+from coord.engine.storage.files import replace_file
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import PREFIX
 from coord.engine.storage.snapshot import NAME as SNAPSHOT
@@ -21,7 +22,6 @@ from coord.errors import StorageError
 from coord.interfaces import Disk, RandomSource
 
 NAME = "identity"
-NEW = "identity.new"
 FORMAT = 1
 
 _REMEDY = "remove this node from the cluster, empty the directory, and add it again as a new node"
@@ -89,12 +89,7 @@ def _initialize(disk: Disk, identity: NodeIdentity) -> None:
 
 def write_identity(disk: Disk, identity: NodeIdentity) -> None:
     """Assigns the directory to the node. Call it after all other files are in place."""
-    if NEW in disk.names():
-        disk.remove(NEW)
-    disk.append(NEW, _encode(identity))
-    disk.sync(NEW)
-    disk.rename(NEW, NAME)
-    disk.sync_names()
+    replace_file(disk, NAME, _encode(identity))
 
 
 def _encode(identity: NodeIdentity) -> bytes:

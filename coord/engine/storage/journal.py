@@ -21,6 +21,7 @@ import logging
 from typing import overload
 
 from coord.engine.storage import sync_record
+from coord.engine.storage.files import replace_file
 from coord.engine.storage.segments import (
     AT,
     ENTRY,
@@ -400,13 +401,8 @@ class Journal:
             self._disk.sync_names()
             self.setCurrentTerm(max(self._term, self._record.term) + 1, None)
         if MARKER not in self._disk.names():
-            new = f"{MARKER}.new"  # A torn marker would stop this release too.
-            if new in self._disk.names():
-                self._disk.remove(new)
-            self._disk.append(new, NO_DOWNGRADE)
-            self._disk.sync(new)
-            self._disk.rename(new, MARKER)
-            self._disk.sync_names()
+            # A torn marker would stop this release too.
+            replace_file(self._disk, MARKER, NO_DOWNGRADE)
         self.abstaining, self._refill_term = True, self._term
         log.error(
             "this node has lost acknowledged entries, and abstains from elections until a leader "

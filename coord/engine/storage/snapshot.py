@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 
+from coord.engine.storage.files import replace_file
 from coord.errors import StorageError
 from coord.interfaces import Disk
 from coord.wire.states import stored_feature_level
@@ -79,15 +80,9 @@ class SnapshotStore:
         digest = sha256(head + snapshot.command)
         digest.update(snapshot.payload)
         digest.update(snapshot.nodes)
+        parts = (head + snapshot.command, snapshot.payload, snapshot.nodes + digest.digest())
         try:
-            if NEW in self._disk.names():
-                self._disk.remove(NEW)
-            self._disk.append(NEW, head + snapshot.command)
-            self._disk.append(NEW, snapshot.payload)
-            self._disk.append(NEW, snapshot.nodes + digest.digest())
-            self._disk.sync(NEW)
-            self._disk.rename(NEW, NAME)
-            self._disk.sync_names()
+            replace_file(self._disk, NAME, *parts)
         except OSError as error:
             with suppress(OSError):
                 self._disk.remove(NEW)  # It may hold the last free space, which the journal needs.

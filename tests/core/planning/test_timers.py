@@ -108,9 +108,9 @@ def test_many_groups_are_handled_in_consecutive_passes(cluster, monkeypatch):
     ],
 )
 def test_the_end_of_an_owner_is_completed_with_a_grant_and_its_cause(pair, cause, evidence):
-    transfer = pair.planner.complete(pair.view, end(pair, "a", cause), actor="ann")
+    transfer = pair.planner.complete(pair.view, end(pair, "a", cause))
     [reason] = transfer.reasons
-    assert (reason.cause, reason.evidence, reason.actor) == (cause, evidence, "ann")
+    assert (reason.cause, reason.evidence, reason.actor) == (cause, evidence, "")
     assert (reason.detect_ms, [grant.to for grant in transfer.grants]) == (0, [2])
 
 
