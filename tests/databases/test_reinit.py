@@ -54,3 +54,19 @@ def test_reinit_of_a_stopped_standby_with_damaged_data(cluster, flags):
     b.start()
     wait_for(lambda: b.count() == 3)
     assert len(replaced(b)) == (0 if flags else 1)
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_a_clone_that_fails_after_the_data_were_discarded_is_repeated(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.insert(3)
+    b.stop()
+    b.settings["clone_command"] = "sh -c 'echo clone attempt $((6 * 7)) >&2; exit 1'"
+    assert b.agent("reinit", "--yes", "--discard").returncode == 0
+    b.start()
+    wait_for(lambda: b.log().count("clone attempt 42") >= 2)
+    b.stop()
+    del b.settings["clone_command"]
+    b.start()
+    wait_for(lambda: b.count() == 3)

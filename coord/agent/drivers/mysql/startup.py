@@ -133,7 +133,7 @@ class Startup:
                 )
             if (
                 requested and group_state.data and await self._clone(requested, group_state)
-            ) or usable:
+            ) or (usable and self._has_data()):
                 server.mark(DIVERGED, on=False)  # An older agent's verdict, which had no proof.
                 return
             await asyncio.sleep(POLL_S)
