@@ -136,6 +136,7 @@ class Startup:
             ) or (usable and self._has_data()):
                 server.mark(DIVERGED, on=False)  # An older agent's verdict, which had no proof.
                 return
+            requested = None
             await asyncio.sleep(POLL_S)
 
     async def _clone(self, decision: PromotionDecision, group_state: GroupState) -> bool:

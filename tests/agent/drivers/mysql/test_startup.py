@@ -37,3 +37,15 @@ async def test_no_server_starts_on_a_directory_that_a_failed_clone_has_emptied(c
     server.name.return_value, server.clone.side_effect = "orders", clone
     await startup.Startup(context).for_standby()
     assert server.name() == "orders"
+
+
+async def test_data_that_arrive_while_an_empty_member_waits_are_not_replaced(context):
+    def source(_):
+        if context.server.name():
+            return Mock()
+        context.server.name.return_value = "orders"
+        return None
+
+    context.server.name.return_value, context.source.side_effect = "", source
+    await startup.Startup(context).for_standby()
+    context.server.clone.assert_not_called()
