@@ -14,9 +14,10 @@ import click
 from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
-from coord.agent.drivers.storage.layout import DISCARD, REINIT
+from coord.agent.drivers.storage.layout import DISCARD
 from coord.agent.settings import Identity
 from coord.agent.startup import MissingFile, check_tls_files
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
@@ -321,7 +322,7 @@ def reinit(
         agent_config = load(*invocation, find_service=True)
         identity, database = _select_database(agent_config, member)
         if cancel:
-            files.remove(database.data / REINIT)
+            files.remove(database.data / Flag.REINIT)
             echo(f"{identity.id} has no pending reinit request now")
             return
         from coord.agent import known_nodes  # gRPC is slow to load.
@@ -335,7 +336,7 @@ def reinit(
                 _find_clone_source(identity)
             )  # The prompt may have taken a while.
         if files.entries(database.data):
-            files.write(database.data / REINIT, DISCARD if discard else "", database)
+            files.write(database.data / Flag.REINIT, DISCARD if discard else "", database)
     except OSError as error:
         sys.exit(f"coord-agent: cannot write the request: {error}. Run this as the agent's user")
     try:

@@ -11,9 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.system.process import boot_id
 
-FILE: Final = "coord.verified"
 TOLERANCE_NS: Final = 50_000_000
 """The allowed difference between the file's change time and the time stored in it."""
 
@@ -27,7 +27,8 @@ def _identity(status: os.stat_result) -> str:
 def mark(data: Path) -> None:
     """Rewrites the file. After a failure, the next agent treats the data as unverified."""
     with suppress(OSError):
-        file = os.open(data / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+        access = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
+        file = os.open(data / Flag.VERIFIED, access, 0o600)
         try:
             if os.fstat(file).st_nlink != 1:
                 return
@@ -41,13 +42,13 @@ def mark(data: Path) -> None:
 
 def clear(data: Path) -> None:
     with suppress(OSError):
-        (data / FILE).unlink()
+        (data / Flag.VERIFIED).unlink()
 
 
 def unchanged(data: Path) -> bool:
     try:
-        identity, written = (data / FILE).read_text().split()
-        status = (data / FILE).stat()
+        identity, written = (data / Flag.VERIFIED).read_text().split()
+        status = (data / Flag.VERIFIED).stat()
         recent = abs(status.st_ctime_ns - int(written)) < TOLERANCE_NS
         return recent and identity == _identity(status)
     except (OSError, ValueError):

@@ -15,12 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import (
     MYSQL,
     POSTGRES,
-    REINIT,
     Layout,
     is_empty,
     work_directories,
@@ -163,10 +163,10 @@ class DataDirectory:
 
     def reinit_requested(self) -> bool:
         """Whether an operator wants these data replaced by a clone. `install` clears it."""
-        return (self._settings.data / REINIT).exists()
+        return (self._settings.data / Flag.REINIT).exists()
 
     def cancel_reinit(self) -> None:
-        (self._settings.data / REINIT).unlink(missing_ok=True)
+        (self._settings.data / Flag.REINIT).unlink(missing_ok=True)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs disk work off the event loop, in order with this object's own."""

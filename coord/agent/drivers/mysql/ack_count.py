@@ -13,8 +13,6 @@ from coord.agent.drivers.mysql.state import ServerState
 from coord.interfaces import NodeMs
 
 VARIABLE: Final = "rpl_semi_sync_source_wait_for_replica_count"
-MANAGED: Final = "coord.ackcount"
-"""Exists while the agent sets the variable, so that it is reset if a reload removes the setting."""
 
 
 class AckCount:

@@ -16,6 +16,7 @@ from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.bootstrap import HAS_DATA
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.agent.drivers.examination import Examination
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.client_sessions import MysqlSessions
 from coord.agent.drivers.mysql.configuration import INIT_FILE
@@ -26,7 +27,7 @@ from coord.agent.drivers.mysql.examination import Examiner
 from coord.agent.drivers.mysql.health import CONNECTION_LIMITS, Health
 from coord.agent.drivers.mysql.primary import PrimaryMonitor
 from coord.agent.drivers.mysql.promotion import catch_up, release_locks
-from coord.agent.drivers.mysql.server import EMPTY, PID_FILE
+from coord.agent.drivers.mysql.server import PID_FILE
 from coord.agent.drivers.mysql.standby import StandbyMonitor
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
@@ -188,7 +189,7 @@ class SemisyncDriver(DatabaseDriver):
         if self._granted_term != role_context.term:  # An operator may have overruled the objection.
             self._granted_term, self._cold_start = role_context.term, False
             self._context.set_objection("")
-        if self._server.marked(EMPTY):
+        if self._server.marked(Flag.INCOMPLETE):
             raise Unavailable("its copy of the data is incomplete")
         unblocking = asyncio.create_task(release_locks(self._control))
         try:

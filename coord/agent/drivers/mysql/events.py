@@ -16,6 +16,7 @@ from typing import Final
 
 from pymysql.charset import charset_by_name
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.mysql import binlog, event_statements
 from coord.agent.drivers.mysql.connections import Row, error_number, rejected
 from coord.agent.drivers.mysql.control import LOCK_WAIT_TIMEOUT, READ_TIMEOUT_S, ReplicationControl
@@ -31,8 +32,6 @@ from coord.interfaces import Clock
 log = logging.getLogger("coord.agent")
 
 RECORD: Final = "coord.events"
-PENDING: Final = "coord.events-pending"
-"""Marks a primary that has not started its events yet."""
 CYCLE_S: Final = 0.5
 START_MS: Final = 30_000
 """For this long, a new primary whose scheduler is off may still be restoring the statuses."""
@@ -119,7 +118,7 @@ class Events:
     def expect_promotion(self, own: ServerState) -> None:
         """Call before the server accepts writes. `on_primary` does the rest, under any agent."""
         self.observe(own)
-        self._server.mark(PENDING)
+        self._server.mark(Flag.EVENTS_PENDING)
 
     async def on_standby(self, primary: str, term: int) -> None:
         """Call regularly. `primary`: its address, if there is one."""
@@ -139,13 +138,13 @@ class Events:
 
     async def on_primary(self, term: int) -> None:
         """Call regularly."""
-        if self._server.marked(PENDING):
+        if self._server.marked(Flag.EVENTS_PENDING):
             ((state,),) = await self._server.query_each(SCHEDULER)
             if state["read_only"] not in (0, "OFF"):
                 return
             if state["scheduler"] != "DISABLED":
                 await self._start()
-            self._server.mark(PENDING, on=False)
+            self._server.mark(Flag.EVENTS_PENDING, on=False)
         await self._watch("", term)
 
     @asynccontextmanager

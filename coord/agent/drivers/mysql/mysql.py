@@ -148,7 +148,7 @@ class MysqlControl(ReplicationControl):
         if self._old_uuid[0] == term and self._old_uuid[1] != uuid:
             return True
         self._old_uuid = (term, uuid)
-        self.server.mark(UUID_FILE, on=False)
+        self.server.remove(UUID_FILE)
         return False
 
     async def stop_writers(self) -> None:

@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.mysql.configuration import write_private
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
@@ -21,10 +22,6 @@ RETRY_S: Final = 1.0
 DONOR_ERRORS: Final = frozenset({1158, 1159, 1160, 1161, 3862})
 """The donor or the connection to it failed. A `strict` primary whose commits wait for a standby
 restarts once, so that its first standby can be cloned."""
-BEHIND: Final = "coord.behind"
-"""Marks a member that was not the last primary."""
-CLOSED: Final = "coord.closed"
-"""Marks a primary that accepts no writes until it has a standby."""
 
 
 class MysqlProvisioner(Provisioner):
@@ -54,7 +51,7 @@ class MysqlProvisioner(Provisioner):
                         raise
                     log.warning("the clone failed and is retried: %s", error.message)
                 await asyncio.sleep(RETRY_S)
-        write_private(staging.data / BEHIND, "", self._settings)
+        write_private(staging.data / Flag.BEHIND, "", self._settings)
 
     async def _clone_instance(self, staging: Staging, socket: str, source: str) -> None:
         settings = self._settings
@@ -75,7 +72,7 @@ class MysqlProvisioner(Provisioner):
     async def _reset_replication(self, staging: Staging, socket: str) -> None:
         # The shutdown that follows saves the GTIDs of the binary log in mysql.gtid_executed.
         await self._query(socket, "RESET REPLICA ALL")
-        write_private(staging.data / BEHIND, "", self._settings)
+        write_private(staging.data / Flag.BEHIND, "", self._settings)
 
 
 class MysqlServer(Server):

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final
 
 from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql import ack_count
@@ -21,9 +22,7 @@ from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import POLL_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
 from coord.agent.drivers.mysql.lost_acks import LostAcks
-from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
-from coord.agent.drivers.mysql.server import FIRST
 from coord.agent.drivers.mysql.settings import Mysql
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import (
@@ -65,10 +64,11 @@ class PrimaryMonitor:
         """The previous cycle's position, which is on disk by the time it is recorded."""
 
     def replication(self) -> Replication:
+        closed = self._server.marked(Flag.CLOSED)
         return Replication(
             state=ReplicationState.PRIMARY,
             sync=SyncMode.SYNC if self._waits() else SyncMode.ASYNC,
-            detail="read-only until a standby is cloned" if self._server.marked(CLOSED) else "",
+            detail="read-only until a standby is cloned" if closed else "",
         )
 
     async def open(self) -> None:
@@ -77,7 +77,7 @@ class PrimaryMonitor:
         self._context.events.expect_promotion(await control.read())
         await control.detach()
         await control.enforce({control.wait_variable: 0})
-        if server.marked(FIRST):
+        if server.marked(Flag.FIRST_SQL):
             await self._run_first_sql()
         group_state = await self._context.group_record.read()
         if (
@@ -87,7 +87,7 @@ class PrimaryMonitor:
             await self._avoid_lost_gtids(group_state.record.position)
         await control.begin_term(self._role_context.term)
         await self._record(group_state, resumed=False)
-        server.mark(BEHIND, on=False)
+        server.mark(Flag.BEHIND, on=False)
         await self._verify()
 
     async def _avoid_lost_gtids(self, recorded: History) -> None:
@@ -107,7 +107,7 @@ class PrimaryMonitor:
             if self._control.read_only != "read_only":
                 statements.insert(0, f"SET GLOBAL {self._control.read_only} = OFF")
             await self._control.execute(*statements)
-        self._server.mark(FIRST, on=False)
+        self._server.mark(Flag.FIRST_SQL, on=False)
 
     async def _record(self, group_state: GroupState, *, resumed: bool) -> None:
         context, role_context = self._context, self._role_context
@@ -139,7 +139,7 @@ class PrimaryMonitor:
         )
         self._promotable = promotable
         if (count := context.settings.synchronous_count) and isinstance(context.settings, Mysql):
-            self._server.mark(ack_count.MANAGED)
+            self._server.mark(Flag.ACK_COUNT)
             self._acks = ack_count.AckCount(count, context.address, names, context.now())
         self._set_recorded(promotable.listed)
 
@@ -218,7 +218,7 @@ class PrimaryMonitor:
         group_state, own = await self._context.group_record.read(), await self._control.read()
         term = self._role_context.term
         completed = own.writable or term in (group_state.record.term, own.term)
-        if completed and not self._server.marked(FIRST):
+        if completed and not self._server.marked(Flag.FIRST_SQL):
             await self._record(group_state, resumed=True)
 
     async def _probe(self) -> dict[str, ServerState | None]:
@@ -248,14 +248,14 @@ class PrimaryMonitor:
         control, waits = self._control, self._waits()
         wanted = {**control.durability(), control.wait_variable: int(waits)}
         if self._synchronous_mode != SynchronousMode.STRICT:
-            self._server.mark(CLOSED, on=False)
-        if not self._server.marked(CLOSED):
+            self._server.mark(Flag.CLOSED, on=False)
+        if not self._server.marked(Flag.CLOSED):
             wanted["read_only"] = 0
-        if self._server.marked(ack_count.MANAGED):
+        if self._server.marked(Flag.ACK_COUNT):
             wanted[ack_count.VARIABLE] = self._acks.value if self._acks else 1
         await control.enforce(wanted)
         if not self._acks:
-            self._server.mark(ack_count.MANAGED, on=False)
+            self._server.mark(Flag.ACK_COUNT, on=False)
         own = await control.read()
         self._report_commits(own)
         if own.replica:
@@ -281,14 +281,14 @@ class PrimaryMonitor:
     async def _allow_first_clone(self, own: ServerState) -> None:
         """Break the deadlock between a waiting commit and the cloning of the only standby."""
         server = self._server
-        if own.clients and server.marked(CLOSED):
-            server.mark(CLOSED, on=False)
+        if own.clients and server.marked(Flag.CLOSED):
+            server.mark(Flag.CLOSED, on=False)
             await self._verify()
         elif not own.clients and own.writable:
             (sessions,) = await server.query_each("SHOW PROCESSLIST")
             if any(session["Command"] == "clone" for session in sessions):
                 log.info("rejecting writes until the first standby has been cloned")
-                server.mark(CLOSED)
+                server.mark(Flag.CLOSED)
                 if not await self._control.reject_writes(1):
                     # Every other way to end a waiting commit reports success to its client.
                     self._context.restart("waiting commits block the cloning of a standby")

@@ -24,8 +24,6 @@ from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 
-FIRST: Final = "coord.first"
-"""Marks a database that an earlier release created, and in which `first_sql` has not run yet."""
 POLL_S: Final = 0.05
 STORAGE_OPTIONS: Final = (
     *("innodb", "aria", "lower-case", "character-set", "collation", "basedir", "lc-messages"),

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from coord.agent.drivers.data_directory import MYSQL, DataDirectory
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.mysql.accounts import replication_credentials
 from coord.agent.drivers.mysql.configuration import NAME, NEVER_MS, PID_FILE, Configuration
 from coord.agent.drivers.mysql.connections import QUERY_TIMEOUT_S, Connections, Row
 from coord.agent.drivers.mysql.layout import log_index, written_directories
 from coord.agent.drivers.mysql.options import Options, is_on, quoted, read_option_file
-from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
+from coord.agent.drivers.mysql.provisioning import Provisioner
 from coord.agent.drivers.mysql.reload import Reloader
 from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.storage import files
@@ -24,12 +25,7 @@ from coord.errors import StorageError, Unavailable
 from coord.interfaces import RandomSource
 from coord.net.addresses import split_address
 
-__all__ = ["DIVERGED", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
-
-EMPTY: Final = "coord.empty"
-"""Marks a MariaDB clone that an earlier release left unfinished."""
-DIVERGED: Final = "coord.astray"
-"""Marks data that cannot follow the primary."""
+__all__ = ["NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
 
 
 class Server:
@@ -67,7 +63,7 @@ class Server:
     def name(self) -> str:
         """Return the database's name, or nothing if there is no database."""
         with self._file_errors():
-            name = (self.data / NAME).read_text().strip() if self.marked(NAME) else ""
+            name = (self.data / NAME).read_text().strip() if (self.data / NAME).exists() else ""
             if name or self.directory.is_empty():
                 return name
         raise StorageError(
@@ -76,15 +72,20 @@ class Server:
             directory=self.data,
         )
 
-    def marked(self, name: str) -> bool:
-        return (self.data / name).exists()
+    def marked(self, flag: Flag) -> bool:
+        return (self.data / flag).exists()
 
-    def mark(self, name: str, *, on: bool = True) -> None:
+    def mark(self, flag: Flag, *, on: bool = True) -> None:
+        if not on:
+            self.remove(flag)
+            return
         with self._file_errors():
-            if not on:
-                files.remove(self.data / name)
-            elif not self.marked(name):
-                files.write(self.data / name, "", self.settings)
+            if not self.marked(flag):
+                files.write(self.data / flag, "", self.settings)
+
+    def remove(self, name: str) -> None:
+        with self._file_errors():
+            files.remove(self.data / name)
 
     def relay_log_index(self) -> Path:
         with self._file_errors():
@@ -126,7 +127,7 @@ class Server:
                 options = await asyncio.to_thread(read_option_file, self.settings.server, file)
                 self._configuration.set_file_options(options)
         with self._file_errors():
-            if self.marked(NAME):
+            if (self.data / NAME).exists():
                 self._configuration.write_files()
                 self._reloader.record_start()
             self._command = self.settings.as_account(self._configuration.command())

@@ -8,6 +8,7 @@ from typing import Final
 
 from pymysql.constants import CR
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionDecision, PromotionStep, errant
@@ -16,10 +17,8 @@ from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
-from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
-from coord.agent.drivers.mysql.server import EMPTY
 from coord.agent.drivers.mysql.state import LOCK_WAIT, ReplicaStatus, ServerState
 from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
@@ -146,7 +145,7 @@ class StandbyMonitor:
 
     async def _cycle(self) -> None:
         context, server = self._context, self._context.server
-        if server.marked(EMPTY):
+        if server.marked(Flag.INCOMPLETE):
             context.restart("its copy of the data is incomplete")
             return
         log_end = context.events.log_end
@@ -229,7 +228,7 @@ class StandbyMonitor:
             return
         failed = own.replica.failure or own.replica.login_rejected
         stopped = not self._term or failed or self._retried
-        if stopped and failsafe.promised and not context.server.marked(EMPTY):
+        if stopped and failsafe.promised and not context.server.marked(Flag.INCOMPLETE):
             async with self._changing:
                 await self._resume(source, GroupState(context.server.name(), promotable))
 
@@ -293,7 +292,7 @@ class StandbyMonitor:
         *,
         log_missing: bool = False,
     ) -> PromotionDecision:
-        was_replica = own.replica is not None or self._context.server.marked(BEHIND)
+        was_replica = own.replica is not None or self._context.server.marked(Flag.BEHIND)
         return self._context.tracker.following(
             self._context.housekeeping.without(own.history or own.applied, source.state.history),
             source.state.history,
@@ -375,8 +374,8 @@ class StandbyMonitor:
             self._joining_until = self._context.now() + JOIN_MS
         self._term, self._retried, self._retry_at = source.term, False, NodeMs(0)
         self._relay_log_error, self.credentials_changed = "", False
-        self._context.server.mark(BEHIND)
-        self._context.server.mark(CLOSED, on=False)
+        self._context.server.mark(Flag.BEHIND)
+        self._context.server.mark(Flag.CLOSED, on=False)
 
     async def _retry(
         self, own: ServerState, replica: ReplicaStatus, source: Source, group_state: GroupState

@@ -5,10 +5,10 @@ import logging
 from typing import Final
 
 from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.server import DIVERGED, EMPTY
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.interfaces import NodeMs
 
@@ -41,7 +41,7 @@ class Startup:
             context.restart(f"re-cloning: {decision.reason}")
 
     def _has_data(self) -> bool:
-        return bool(self._server.name()) and not self._server.marked(EMPTY)
+        return bool(self._server.name()) and not self._server.marked(Flag.INCOMPLETE)
 
     def _foreign(self, group_state: GroupState) -> str:
         name = self._server.name()
@@ -134,7 +134,7 @@ class Startup:
             if (
                 requested and group_state.data and await self._clone(requested, group_state)
             ) or (usable and self._has_data()):
-                server.mark(DIVERGED, on=False)  # An older agent's verdict, which had no proof.
+                server.mark(Flag.DIVERGED, on=False)
                 return
             requested = None
             await asyncio.sleep(POLL_S)

@@ -12,6 +12,7 @@ from typing import Any, Final
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres.configuration import MANAGED_CONF, Configuration
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.files import remove_file, write_file
@@ -49,7 +50,7 @@ class Adoption:
         data = self._settings.data
         if (data / MANAGED_CONF).exists() or self._load():
             return
-        standby = (data / "standby.signal").exists()
+        standby = (data / Flag.STANDBY).exists()
         configured = Configuration(self._settings).configured() if standby else {}
         source = upstream_of(configured)
         upstream = f"{source.get('host', '')}:{source.get('port', 5432)}"

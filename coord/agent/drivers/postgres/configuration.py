@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.conf_syntax import (
@@ -154,7 +155,7 @@ class Configuration:
         }
         if (self._data / MAIN_CONF).exists():
             found["config_file"] = str(self._data / MAIN_CONF)
-        required = self.required_limits() if (self._data / "standby.signal").exists() else {}
+        required = self.required_limits() if (self._data / Flag.STANDBY).exists() else {}
         required["max_replication_slots"] = len(list(self._data.glob("pg_replslot/*/state")))
         values = parameters.DEFAULTS | self.configured()
         values |= parameters.corrections(values, synchronous=False)

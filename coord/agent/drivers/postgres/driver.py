@@ -23,6 +23,7 @@ from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.bootstrap import Bootstrap
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectoryLock
 from coord.agent.drivers.examination import Examination
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
@@ -32,14 +33,13 @@ from coord.agent.drivers.postgres import eligibility, rejoin
 from coord.agent.drivers.postgres.archive.monitor import ArchiveMonitor
 from coord.agent.drivers.postgres.client_sessions import PostgresSessions
 from coord.agent.drivers.postgres.clone import Cloner
-from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.examination import Examiner
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
 from coord.agent.drivers.postgres.primary import PrimaryMonitor
 from coord.agent.drivers.postgres.promotion import await_promotion
 from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
-from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server
+from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.standby import StandbyMonitor
@@ -117,7 +117,7 @@ class PostgresDriver(DatabaseDriver):
         self._unadopted: ControlFile | None = None
         """Data that no agent has run yet, until the group is known to have a database."""
         with suppress(StorageError, OSError):  # `prepare` reports it.
-            self._unadopted = None if server.marked(MANAGED_CONF) else server.control()
+            self._unadopted = None if server.is_managed else server.control()
 
     def use_failsafe(self, failsafe: FailsafeState) -> None:
         self._group_record.failsafe = failsafe
@@ -171,9 +171,9 @@ class PostgresDriver(DatabaseDriver):
         self._stop_resuming()
         self.set_not_serving("")
         # A primary that was stopped cleanly is compared under its next term, before it starts.
-        recovers = self._server.is_standby or self._server.marked(PID_FILE)
+        recovers = self._server.is_standby or (self._server.data / PID_FILE).exists()
         self._must_compare = (
-            not role_context.term and recovers and self._server.marked(MANAGED_CONF)
+            not role_context.term and recovers and self._server.is_managed
         )
         if self._monitor:
             self._monitor.stop()
@@ -198,7 +198,7 @@ class PostgresDriver(DatabaseDriver):
 
     async def _finish_creation(self, identifier: str) -> None:
         self._bootstrap.end()
-        if not self._server.marked("PG_VERSION"):
+        if not (self._server.data / "PG_VERSION").exists():
             continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
@@ -245,7 +245,7 @@ class PostgresDriver(DatabaseDriver):
             await self._require_no_database()  # A member may have joined meanwhile.
         elif await self._may_skip_recovery(role_context, control, group_state):
             own = rejoin.stored_history(server, control.timeline, control.checkpoint)
-        elif isinstance(last, StandbyMonitor) and last.stalled and server.marked(REWIND):
+        elif isinstance(last, StandbyMonitor) and last.stalled and server.marked(Flag.REWIND):
             # Hot standby cannot start from a checkpoint with too many open subtransactions.
             own = rejoin.replayed_history(server, control)
             with _retried():
@@ -258,8 +258,8 @@ class PostgresDriver(DatabaseDriver):
             await primary.claim(group_state, control.data, own)
         await self._finish_creation(control.data)
         if server.is_standby:  # Archive recovery ends by itself, on a new timeline.
-            await self._context.write(partial(server.mark, "recovery.signal"))
-            await self._context.write(partial(server.mark, "standby.signal", on=False))
+            await self._context.write(partial(server.mark, Flag.RECOVERY))
+            await self._context.write(partial(server.mark, Flag.STANDBY, on=False))
         await primary.write_settings()
         self._monitor = primary
 
@@ -278,7 +278,7 @@ class PostgresDriver(DatabaseDriver):
     ) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
-        if server.is_standby or server.marked(REWIND) or (self._monitor and self._monitor.problem):
+        if server.is_standby or server.marked(Flag.REWIND) or (self._monitor and self._monitor.problem):
             return False
         if eligibility.is_approved_upgrade(server, group_state):
             return True
@@ -332,7 +332,7 @@ class PostgresDriver(DatabaseDriver):
                     await self._archive.keep(source.address)
                     await rejoin.repair(context, cloner, control, source)
                     await self._archive.note_rejoin()
-        if not server.is_standby and not server.marked(MANAGED_CONF):
+        if not server.is_standby and not server.is_managed:
             self._problem = ""
             raise RetryLater("this database is left unchanged until its group has a primary")
         await self._start_standby(source.address if source else "")
@@ -340,8 +340,8 @@ class PostgresDriver(DatabaseDriver):
     async def _start_standby(self, address: str, *, candidate: bool = False) -> None:
         server = self._server
         if not server.is_standby:
-            # In this order: afterwards only REWIND shows that the server was writable.
-            for mark in (REWIND, "standby.signal"):
+            # In this order: afterwards only Flag.REWIND shows that the server was writable.
+            for mark in (Flag.REWIND, Flag.STANDBY):
                 await self._context.write(partial(server.mark, mark))
         standby = self._monitor = self._new_standby_monitor()
         await standby.write_settings(address)
@@ -391,9 +391,9 @@ class PostgresDriver(DatabaseDriver):
         server = self._server
         if change == RoleChange.PROMOTE:
             await self._open(role_context)
-            if server.marked(FIRST) and server.settings.first_sql:
+            if server.marked(Flag.FIRST_SQL) and server.settings.first_sql:
                 await server.query(server.settings.first_sql.read_text())
-                server.mark(FIRST, on=False)
+                server.mark(Flag.FIRST_SQL, on=False)
         elif change == RoleChange.DEMOTE:
             await self._demote()
             self._archive.limit_shutdown()
@@ -460,7 +460,7 @@ class PostgresDriver(DatabaseDriver):
                 await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
             await await_promotion(self._server, self.set_not_serving)
-        for mark in (REWIND, CLONE):
+        for mark in (Flag.REWIND, Flag.CLONE):
             await self._context.write(partial(self._server.mark, mark, on=False))
         self._cloner.directory.cancel_reinit()
         await self._archive.start_primary()

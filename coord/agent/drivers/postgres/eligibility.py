@@ -2,10 +2,11 @@
 
 from contextlib import closing
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres.monitor import Context
-from coord.agent.drivers.postgres.server import REWIND, Server
+from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_final_state, read_identifier
 
@@ -47,7 +48,7 @@ def manual_promotion_reason(context: Context, group_state: GroupState) -> str:
             f"it is a standby of a server that coord does not manage yet; start the agent there, "
             f"or stop that server and run: {override}"
         )
-    if server.marked(REWIND) and me.id in group_state.promotable[1:]:
+    if server.marked(Flag.REWIND) and me.id in group_state.promotable[1:]:
         return (
             f"it has left the primary's timeline and must be rewound; start another member, or "
             f"accept data loss: {override}"

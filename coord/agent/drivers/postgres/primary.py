@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import duties, roles, slots, verify
@@ -101,7 +102,7 @@ class PrimaryMonitor(Monitor):
         awaited = self._sync.awaited if awaited is None else awaited
         server = self._server
         options = {}
-        if server.marked("recovery.signal"):  # Archive recovery does not start without a command.
+        if server.marked(Flag.RECOVERY):  # Archive recovery does not start without a command.
             configured = server.configuration.configured().get("restore_command")
             options["restore_command"] = configured or "false"
         if (data_version(server.data) or 0) >= slots.SLOT_SYNC_VERSION:

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from coord.agent.drivers import continuity, lineage
+from coord.agent.drivers import lineage
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.clone import Cloner
-from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.monitor import Context
-from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
+from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
 from coord.agent.drivers.postgres.timeline import ControlFile, restores
@@ -97,13 +97,13 @@ def replayed_history(server: Server, control: ControlFile) -> History:
 
 def needs_repair(server: Server, control: ControlFile, source: Source) -> bool:
     """Raises StorageError if only an operator may replace this copy."""
-    marked = not server.is_standby or server.marked(REWIND) or server.marked(CLONE)
+    marked = not server.is_standby or server.marked(Flag.REWIND) or server.marked(Flag.CLONE)
     # A diverged standby that has seen the new history file refuses to start, so it cannot be asked.
     contained = source.state.applied.contains(replayed_history(server, control))
     diverged = source.state.knows_ancestry and not contained
     own, theirs = _own_restores(server, control), restores(source.state.history_file)
     # A new clone from an older backup has yet to replay the restore, and has nothing of its own.
-    catching_up = own < theirs and not (marked or diverged or server.marked(continuity.FILE))
+    catching_up = own < theirs and not (marked or diverged or server.marked(Flag.VERIFIED))
     if own != theirs and not catching_up and (marked or source.state.knows_ancestry):
         # A restore keeps the system identifier, and may have been as unintended as a new database.
         raise StorageError(
@@ -114,7 +114,7 @@ def needs_repair(server: Server, control: ControlFile, source: Source) -> bool:
             directory=server.data,
         )
     if diverged and not marked:
-        server.mark(REWIND)
+        server.mark(Flag.REWIND)
     return marked or diverged
 
 
@@ -124,7 +124,7 @@ async def repair(context: Context, cloner: Cloner, control: ControlFile, source:
     segments = (path.name for path in (server.data / "pg_wal").iterdir())
     timelines = [int(name[:8], 16) for name in segments if re.fullmatch("[0-9A-F]{24}", name)]
     timeline = max([control.timeline, *timelines])
-    diverged = not server.is_standby or server.marked(REWIND)
+    diverged = not server.is_standby or server.marked(Flag.REWIND)
     if diverged:  # Only recovery would show where its WAL ends.
         own = stored_history(server, timeline, END_OF_WAL) or History.postgres(timeline, END_OF_WAL)
     else:
@@ -134,13 +134,13 @@ async def repair(context: Context, cloner: Cloner, control: ControlFile, source:
         source.state.applied,
         source.group_state.record,
         # pg_rewind takes equal timeline numbers for equal histories, and does nothing.
-        can_rewind=timeline != source.state.timeline and not server.marked(CLONE),
+        can_rewind=timeline != source.state.timeline and not server.marked(Flag.CLONE),
         log_missing=not diverged,
     )
     reason = f"its timeline {timeline} is not the primary's" if diverged else decision.reason
     if decision.action is PromotionStep.REWIND and _handed_over(server, control, source):
         context.lineage.reset()
-        await context.write(partial(server.mark, "standby.signal"))
+        await context.write(partial(server.mark, Flag.STANDBY))
     elif decision.action is PromotionStep.REWIND:
         log.info("rewinding to the data of %s", source.address)
         context.lineage.reset()
@@ -159,7 +159,7 @@ def _own_restores(server: Server, control: ControlFile) -> set[str]:
 def _handed_over(server: Server, control: ControlFile, source: Source) -> bool:
     """Whether the source has replayed this former primary's shutdown checkpoint, which is its last
     record. Commits may be waiting for this copy, and pg_rewind would find nothing to do."""
-    if not control.clean or server.marked(REWIND) or not server.marked(MANAGED_CONF):
+    if not control.clean or server.marked(Flag.REWIND) or not server.is_managed:
         return False
     own = stored_history(server, control.timeline, control.checkpoint + 1)
     return bool(own) and source.state.knows_ancestry and source.state.applied.contains(own)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectory
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres import parameters, roles
 from coord.agent.drivers.postgres.binaries import version_problem
 from coord.agent.drivers.postgres.conf_syntax import (
@@ -232,7 +233,7 @@ def _prepare(staged: Postgres, own: Postgres) -> str:
     values |= {"restore_command": command, "hba_file": str(new / HBA), "ident_file": "/dev/null"}
     files.write(new / CONF, format_lines(values.items()), staged)
     files.write(new / HBA, "local all all reject\n", staged)
-    files.write(new / "recovery.signal", "", staged)
+    files.write(new / Flag.RECOVERY, "", staged)
 
     for name in (USER_CONF, INHERITED + USER_CONF):
         if (new / name).exists():
@@ -269,7 +270,7 @@ def _without_recovery(file: Path, *, keep_command: bool = False) -> str:
 
 def _finish(staged: Postgres, altered: str) -> ControlFile:
     new, control = staged.data, load_control(staged.data)
-    if control is None or not control.clean or (new / "recovery.signal").exists():
+    if control is None or not control.clean or (new / Flag.RECOVERY).exists():
         raise Unavailable("the restored database was not shut down cleanly")
     for path in (*new.glob(f"{OWN}*"), new / "postmaster.opts"):
         files.remove(path)

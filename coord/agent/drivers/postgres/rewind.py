@@ -6,16 +6,14 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectory
-from coord.agent.drivers.postgres.server import REWIND, Server
+from coord.agent.drivers.flags import Flag
+from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.timeline import lsn
 from coord.agent.drivers.postgres.tools import ToolResult, Tools
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import Unavailable
 
-STANDBY: Final = "standby.signal"
-WAS_STANDBY: Final = "coord.standby"
-"""standby.signal, while single-user mode runs, which refuses it."""
 SOURCE: Final = """
 SELECT current.name, (pg_control_checkpoint()).timeline_id,
     coalesce(pg_read_file('pg_wal/' || current.name || '.history', 0, 10000000, true), ''),
@@ -50,7 +48,7 @@ def make_standby(directory: Path, settings: Database) -> None:
     for path in (*directory.glob("coord.*"), *directory.glob("*.signal")):
         if POSTGRES.owns(path):
             files.remove(path)
-    files.write(directory / STANDBY, "", settings)
+    files.write(directory / Flag.STANDBY, "", settings)
 
 
 def fork_point(history: str, timeline: int, other: str, other_timeline: int) -> int | None:
@@ -84,7 +82,7 @@ class Rewinder:
         control = await self._control_data()
         timeline, ours = await self._timeline(control)
         if timeline == int(name, 16):
-            if ours == theirs and self._server.is_standby and not self._server.marked(REWIND):
+            if ours == theirs and self._server.is_standby and not self._server.marked(Flag.REWIND):
                 return
             raise CannotRewind(f"both servers have written on timeline {timeline}")
         # Adopted data do not have the configuration yet that the server's command relies on.
@@ -104,8 +102,8 @@ class Rewinder:
         await self._pg_rewind(primary, restore_command, expendable=expendable)
 
     def restore_standby_signal(self) -> None:
-        if (self._data / WAS_STANDBY).exists():
-            (self._data / WAS_STANDBY).replace(self._data / STANDBY)
+        if (self._data / Flag.WAS_STANDBY).exists():
+            (self._data / Flag.WAS_STANDBY).replace(self._data / Flag.STANDBY)
 
     async def _pg_rewind(self, primary: str, restore_command: str, *, expendable: bool) -> None:
         directory, settings = self._directory, self._server.settings
@@ -151,9 +149,9 @@ class Rewinder:
         and its checkpoints may recycle the WAL that the rewind needs."""
 
         def prepare() -> None:
-            files.write(self._data / REWIND, "", self._server.settings)
-            if (self._data / STANDBY).exists():
-                (self._data / STANDBY).replace(self._data / WAS_STANDBY)
+            files.write(self._data / Flag.REWIND, "", self._server.settings)
+            if (self._data / Flag.STANDBY).exists():
+                (self._data / Flag.STANDBY).replace(self._data / Flag.WAS_STANDBY)
 
         options = [f"--{name}={control[f'{key} setting']}" for name, key in RECORDED.items()]
         options += ["--wal_keep_size=1000TB", "--log_destination=stderr", "--lc_messages=C"]

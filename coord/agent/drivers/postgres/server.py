@@ -15,9 +15,10 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from coord.agent.drivers.data_directory import POSTGRES, is_empty
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres.adoption import Adoption, upstream_of
 from coord.agent.drivers.postgres.binaries import version_problem
-from coord.agent.drivers.postgres.configuration import Configuration
+from coord.agent.drivers.postgres.configuration import MANAGED_CONF, Configuration
 from coord.agent.drivers.postgres.connections import Connector, one_line, rows
 from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.parameters import LIMITS, RECOVERY_TARGETS, segment_size
@@ -30,10 +31,6 @@ log = logging.getLogger("coord.agent")
 
 PID_FILE: Final = "postmaster.pid"
 PASSWORD_FILE: Final = "coord.password"
-FIRST: Final = "coord.first"
-"""Marks a database that an earlier release created, and in which `first_sql` has not run yet."""
-REWIND, CLONE = "coord.rewind", "coord.clone"
-"""Exists when the data must be rewound, or cloned, before they can follow the primary."""
 DIRECTORIES: Final = (
     *("pg_wal", "global", "base", "base/[0-9]*", "pg_tblspc/*"),
     *("pg_xact", "pg_subtrans", "pg_multixact", "pg_commit_ts", "pg_twophase"),
@@ -74,7 +71,7 @@ def startup_problems(settings: Postgres) -> list[str]:
         configuration.require()
     except StorageError as error:
         problems.append(error.message)
-    if (settings.data / "recovery.signal").exists():
+    if (settings.data / Flag.RECOVERY).exists():
         configured = configuration.configured()
         problems += (
             f"{settings.data} is in point-in-time recovery (recovery.signal, {name}), and the "
@@ -120,16 +117,21 @@ class Server:
     @property
     def is_standby(self) -> bool:
         """The server starts as a standby."""
-        return self.marked("standby.signal")
+        return self.marked(Flag.STANDBY)
 
-    def marked(self, name: str) -> bool:
-        return (self.data / name).exists()
+    @property
+    def is_managed(self) -> bool:
+        """An agent has configured these data."""
+        return (self.data / MANAGED_CONF).exists()
 
-    def mark(self, name: str, *, on: bool = True) -> None:
+    def marked(self, flag: Flag) -> bool:
+        return (self.data / flag).exists()
+
+    def mark(self, flag: Flag, *, on: bool = True) -> None:
         if on:
-            write_file(self.settings, name, "")
+            write_file(self.settings, flag, "")
         else:
-            remove_file(self.settings, name)
+            remove_file(self.settings, flag)
 
     # ---- adoption ----
 

@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.agent.drivers.data_directory import DataDirectory
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
 from coord.agent.drivers.postgres.monitor import Context, Monitor
-from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
+from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import CONFLICTS, ServerState, read_final_state, read_state
 from coord.agent.drivers.postgres.timeline import restores
@@ -38,9 +39,6 @@ UNANSWERED_MS: Final = 1000
 """In failsafe mode, the last known primary is queried when no node has answered for this long."""
 STALLED_MS: Final = 5000
 """A starting server whose recovery does nothing for this long waits for WAL."""
-SLOT_SYNC: Final = "coord.slotsync"
-"""Exists while the primary has failover slots. A file, because a restart without
-hot_standby_feedback would let the primary vacuum rows that the synchronized slots need."""
 
 SENDER: Final = """
 SELECT sync_state = 'sync'
@@ -105,13 +103,13 @@ class StandbyMonitor(Monitor):
 
     async def write_settings(self, address: str) -> None:
         server = self._server
-        address = self._address = "" if server.marked(REWIND) else address
+        address = self._address = "" if server.marked(Flag.REWIND) else address
         names = ("sync_replication_slots", "hot_standby_feedback")
 
         def write() -> None:
             # With a lower wal_level, sync_replication_slots keeps the server from starting.
             logical = server.configuration.configured().get("wal_level", "").lower() == "logical"
-            enabled = address and logical and server.marked(SLOT_SYNC)
+            enabled = address and logical and server.marked(Flag.SLOT_SYNC)
             server.runtime_options = dict.fromkeys(names, "on") if enabled else {}
             server.follow(address)
 
@@ -125,7 +123,7 @@ class StandbyMonitor(Monitor):
 
     async def _check_role(self) -> float:
         """Needs no connection: PostgreSQL removes standby.signal before it accepts writes."""
-        if not self._server.is_standby and self._server.marked("PG_VERSION"):
+        if not self._server.is_standby and (self._server.data / "PG_VERSION").exists():
             await asyncio.sleep(FENCE_DELAY_S)
             self.fence()
         return ROLE_CYCLE_S
@@ -135,7 +133,7 @@ class StandbyMonitor(Monitor):
         log.error("%s; stopping it. It will be rewound to the primary", reason)
         self._restart(reason)
         self._server.signal(signal.SIGQUIT)
-        self._server.mark(REWIND)
+        self._server.mark(Flag.REWIND)
         self._context.lineage.reset()
 
     def _restart(self, reason: str) -> None:
@@ -167,7 +165,7 @@ class StandbyMonitor(Monitor):
         if self._recovery.advanced() or not self._recovery.in_replay:
             self._recovered_ms = now
         self.stalled = now - self._recovered_ms > STALLED_MS
-        if self.stalled and not self._server.marked(REWIND):
+        if self.stalled and not self._server.marked(Flag.REWIND):
             self.problem = "it accepts no connections until it gets more WAL; start another member"
         elif self.stalled and self.candidate:
             self._restart("it cannot open read-only")
@@ -276,7 +274,7 @@ class StandbyMonitor(Monitor):
         owner = await context.group_record.client.primary(context.identity.group)
         self._answered_ms = context.clock.node_ms()
         if owner is not None and owner.member == context.identity.id:
-            if self.stalled and self._server.marked(REWIND):
+            if self.stalled and self._server.marked(Flag.REWIND):
                 self._restart("it cannot open read-only")
             return None
         reinit = self._directory.reinit_requested()
@@ -349,7 +347,7 @@ class StandbyMonitor(Monitor):
         # What was received but not replayed is no divergence: replay can still change timelines.
         comparable = own.knows_ancestry and primary.knows_ancestry
         if comparable and restores(own.history_file) - restores(primary.history_file):
-            server.mark(REWIND)  # It comes from another restore, so equal positions mean nothing.
+            server.mark(Flag.REWIND)  # After another restore, equal positions mean nothing.
         decision = lineage.following(
             own.applied if comparable else primary.history_at(own.applied_lsn),
             primary.applied,
@@ -361,15 +359,15 @@ class StandbyMonitor(Monitor):
             self._blocked = decision.reason
         elif decision.action is not PromotionStep.FOLLOW:
             log.warning("this standby cannot follow %s: %s", address, decision.reason)
-            server.mark(REWIND if decision.action is PromotionStep.REWIND else CLONE)
+            server.mark(Flag.REWIND if decision.action is PromotionStep.REWIND else Flag.CLONE)
             self._restart(decision.reason)
-        elif server.marked(REWIND):
+        elif server.marked(Flag.REWIND):
             self._restart(f"it must be rewound before it can follow {address}")
         else:
             lineage.observe(own.stored, primary.applied)
             self.problem = self._blocked
             if own.streaming:
-                server.mark(CLONE, on=False)
+                server.mark(Flag.CLONE, on=False)
             if address != self._address or server.login_changed(address):
                 await self.follow(address)
             await self._maintain_slots(own)
@@ -401,8 +399,8 @@ class StandbyMonitor(Monitor):
         # Only the synchronization worker can drop the copy of a slot that the primary has dropped.
         wanted = wanted or any(slot.synced for slot in local.values())
         wanted = wanted and await self.session.query("SHOW wal_level") == [("logical",)]
-        if wanted != server.marked(SLOT_SYNC):
-            server.mark(SLOT_SYNC, on=wanted)
+        if wanted != server.marked(Flag.SLOT_SYNC):
+            server.mark(Flag.SLOT_SYNC, on=wanted)
             await self.follow(address)
         if own.streaming:
             await server.drop_former_slots(address)

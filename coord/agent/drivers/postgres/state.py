@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.history import History
-from coord.agent.drivers.postgres.server import REWIND
 from coord.agent.drivers.postgres.session import SqlSession
 
 REPLAY_POLL_S: Final = 0.02
@@ -27,7 +27,7 @@ SELECT pg_is_in_recovery(),
     EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
     coalesce((SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'), ''),
     current_setting('restore_command') <> '',
-    (pg_stat_file('{REWIND}', true)).size IS NOT NULL,
+    (pg_stat_file('{Flag.REWIND}', true)).size IS NOT NULL,
     coalesce(extract(epoch FROM now() - pg_last_xact_replay_timestamp()) * 1000, 0)::bigint"""
 TIMELINE: Final = """
 WITH newest AS MATERIALIZED (SELECT left(CASE WHEN pg_is_in_recovery()

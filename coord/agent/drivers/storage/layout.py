@@ -7,14 +7,11 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.storage.files import entries, same_mount
 from coord.errors import StorageError
 
 LOST_AND_FOUND: Final = "lost+found"
-VACANT: Final = "coord.vacant"
-"""The agent has moved the database out: whatever else is in the directory is the member's."""
-REINIT: Final = "coord.reinit"
-"""An operator's request to clone. It moves out with the data that it was made for."""
 DISCARD: Final = "discard"
 """In the reinit request: delete the data instead of keeping them."""
 CONFIGURATION: Final = ("*.conf", "*.cnf", "*.pem", "*.crt", "*.key", "*.crl", "*.flag", "*.my")
@@ -46,7 +43,7 @@ class Layout:
     """The server does not start if its directory has one of these permission bits."""
 
     def contents(self, directory: Path) -> list[Path]:
-        ignored = (LOST_AND_FOUND, ".snapshot", ".zfs", VACANT, Path(self.inner_work).parts[0])
+        ignored = (LOST_AND_FOUND, ".snapshot", ".zfs", Flag.VACANT, Path(self.inner_work).parts[0])
         return [entry for entry in entries(directory) if entry.name not in ignored]
 
 
@@ -104,9 +101,9 @@ def leads_elsewhere(entry: Path) -> bool:
 
 def is_empty(data: Path, layout: Layout) -> bool:
     """Whether there is neither a database, nor a part of one, nor anything unexpected."""
-    vacant = (data / VACANT).exists()
+    vacant = (data / Flag.VACANT).exists()
     for entry in layout.contents(data):
-        if entry.name == REINIT:
+        if entry.name == Flag.REINIT:
             continue
         if leads_elsewhere(entry) and (vacant or not layout.contents(entry)):
             continue

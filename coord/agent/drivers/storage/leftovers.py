@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import is_empty
 from coord.agent.drivers.storage.replacement import SEALED, Replacement
@@ -24,7 +25,7 @@ def adopt_leftovers(disk: Replacement) -> None:
             files.remove(path)  # The marker is the last file of a copy.
         elif path == created and is_empty(data, disk.layout):
             _stage(disk, path)  # The coordinator may know it as the group's database already.
-        elif path == cloned and (path / "standby.signal").exists() and not (data / marker).exists():
+        elif path == cloned and (path / Flag.STANDBY).exists() and not (data / marker).exists():
             # The old data were being deleted. The original stays until the copy is in place.
             new = disk.stage(expendable=False)
             disk.require_space({new: sum(one.stat().st_size for one in files.walk(path))})

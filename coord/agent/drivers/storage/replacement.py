@@ -21,14 +21,13 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files, journal
 from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.agent.drivers.storage.layout import (
     DISCARD,
     LOST_AND_FOUND,
-    REINIT,
-    VACANT,
     Layout,
     Volume,
     leads_elsewhere,
@@ -90,9 +89,9 @@ class Replacement:
 
     def stage(self, *, expendable: bool) -> Path:
         self.discard_staged()
-        volumes, request = self._live(), self.data / REINIT
+        volumes, request = self._live(), self.data / Flag.REINIT
         if request.exists() and request.read_text() == DISCARD:
-            files.write(self.data / VACANT, "", self.settings)
+            files.write(self.data / Flag.VACANT, "", self.settings)
             self._run(self._set_aside(volumes, LIVE, "reinit --discard", expendable=True))
             self.aside.prune(keep_newest=False)
         self.aside.prune()
@@ -139,7 +138,7 @@ class Replacement:
         new = self.work / NEW
         if not (new / self.layout.marker).exists():
             raise StorageError(f"the copy in {new} has no {self.layout.marker}", directory=new)
-        files.remove(new / REINIT)
+        files.remove(new / Flag.REINIT)
         self._sync(NEW)
         files.write(self.work / SEALED, "")
 
@@ -195,7 +194,7 @@ class Replacement:
         self._save_volumes(volumes)
         for volume in volumes:
             self._directory(volume, EDIT).chmod(stat.S_IMODE(volume.path.stat().st_mode))
-        files.write(self.data / VACANT, "", self.settings)
+        files.write(self.data / Flag.VACANT, "", self.settings)
         self._run(self._move(volumes, LIVE, EDIT))
         files.write(self.work / FINGERPRINT, json.dumps([self._fingerprint(), expendable]))
         return self.work / EDIT
@@ -264,7 +263,7 @@ class Replacement:
         ]
 
     def _occupied(self, area: str) -> bool:
-        return any(entry.name != REINIT for entry in self._database(self._main, area))
+        return any(entry.name != Flag.REINIT for entry in self._database(self._main, area))
 
     def _move(self, volumes: list[Volume], source: str, target: str) -> list[journal.Phase]:
         marker = _at(self._main, source) / Path(self.layout.marker).parts[0]
@@ -274,7 +273,7 @@ class Replacement:
         for volume in volumes:
             moving = self._database(volume, source)
             for entry in moving:
-                if entry.name == REINIT and EDIT in (source, target):
+                if entry.name == Flag.REINIT and EDIT in (source, target):
                     continue
                 phase = marking if entry == marker else renames
                 phase.append(("rename", entry, _at(volume, target) / entry.name))
@@ -288,8 +287,9 @@ class Replacement:
     def _set_aside(
         self, volumes: list[Volume], source: str, reason: str, *, expendable: bool
     ) -> list[journal.Phase]:
-        if all(entry.name == REINIT for one in volumes for entry in self._database(one, source)):
-            files.remove(_at(self._main, source) / REINIT)
+        names = {entry.name for one in volumes for entry in self._database(one, source)}
+        if names <= {Flag.REINIT}:
+            files.remove(_at(self._main, source) / Flag.REINIT)
             return []
         name = self.aside.new_name(DATA)
         target = f"{REPLACED}/{name}"
@@ -342,7 +342,7 @@ class Replacement:
         files.remove(self.work / SEALED)
         files.remove(self.work / FINGERPRINT)
         if (self.data / self.layout.marker).exists():
-            files.remove(self.data / VACANT)
+            files.remove(self.data / Flag.VACANT)
         for volume in reversed(self._volumes()):
             for name in (NEW, EDIT, SCRATCH, VOLUMES):
                 files.remove(volume.work / name)

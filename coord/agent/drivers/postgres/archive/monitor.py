@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Final, TypeVar
 
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres.archive import archiver, reading
 from coord.agent.drivers.postgres.archive.backlog import Backlog
 from coord.agent.drivers.postgres.archive.collector import Collector
@@ -89,7 +90,7 @@ class ArchiveMonitor(Monitor):
                 return
             store, timelines = found
             record, server = store.record, self._server
-            if timelines and not server.is_standby and not server.marked("recovery.signal"):
+            if timelines and not server.is_standby and not server.marked(Flag.RECOVERY):
                 finished = set(filter(store.is_finished, record.held))
                 record.archived |= timelines.archived_by(store.listing())
                 record.archived |= timelines.files(finished)
