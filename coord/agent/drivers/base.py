@@ -7,7 +7,8 @@ the lease expires.
 """
 
 from abc import abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -18,7 +19,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
-from coord.errors import Unavailable
+from coord.errors import OutcomeUnknown, Unavailable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +95,15 @@ class RetryLater(Unavailable):
     """Raised by `prepare` or `change_role` if the program is not at fault, for example because no
     coordinator answers. The call is repeated after a short delay and uses none of the restart
     budget."""
+
+
+@contextmanager
+def retried() -> Iterator[None]:
+    """Keeps a coordinator or server that does not answer from using up the restart budget."""
+    try:
+        yield
+    except (Unavailable, OutcomeUnknown) as error:
+        raise RetryLater(error.message) from None
 
 
 class DatabaseDriver(Driver):

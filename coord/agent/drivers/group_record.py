@@ -54,6 +54,10 @@ class GroupState(NamedTuple):
     """An operator chose that owner."""
 
 
+UNKNOWN = GroupState("", ())
+"""Stands in while no node has answered. Compare it by identity."""
+
+
 class GroupRecord:
     """Must be created in a running event loop. Methods raise CoordError."""
 

@@ -3,8 +3,9 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
+from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.bootstrap import Bootstrap
 from coord.agent.drivers.data_directory import MYSQL
 from coord.agent.drivers.group_record import GroupRecord, GroupState
@@ -72,6 +73,10 @@ class Context:
         if reason and reason != self.objection:
             log.warning("not promotable: %s", reason)
         self.objection = reason
+
+    def refuse(self, reason: str) -> NoReturn:
+        self.set_objection(reason)
+        raise RetryLater(reason)
 
     def unmanaged_source(self, own: ServerState, group_state: GroupState) -> str:
         """Why a replica that was adopted before its source must not be promoted, or "".

@@ -109,9 +109,7 @@ class SemisyncDriver(DatabaseDriver):
             await asyncio.sleep(MONITOR_S)
         if role_context.term:
             self._cold_start = False
-            await self._startup.for_primary(role_context)
-        else:
-            await self._startup.for_standby()
+        await self._startup.run(role_context)
         await self._server.prepare()
 
     def resume(self, role_context: RoleContext) -> None:

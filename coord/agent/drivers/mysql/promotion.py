@@ -3,9 +3,8 @@
 import asyncio
 import logging
 from contextlib import suppress
-from typing import Final, NoReturn
+from typing import Final
 
-from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.mysql.connections import Row
@@ -30,7 +29,7 @@ async def catch_up(context: Context, term: int) -> None:
         group_state = await context.group_record.read()
         reason = context.unmanaged_source(await context.control.read(), group_state)
         if reason and not (group_state.forced and group_state.owner_term == term):
-            _refuse(context, reason)
+            context.refuse(reason)
     await _end_delay(context, term)
     failed: dict[str, str] = {}
     while True:
@@ -42,10 +41,10 @@ async def catch_up(context: Context, term: int) -> None:
         if decision.action is PromotionStep.PROMOTE:
             return
         if decision.action is PromotionStep.WAIT:
-            _refuse(context, decision.reason)
+            context.refuse(decision.reason)
         source = decision.source
         if source in failed:
-            _refuse(context, f"{decision.reason}, but {failed[source]}; {_remedy(context)}")
+            context.refuse(f"{decision.reason}, but {failed[source]}; {_remedy(context)}")
         log.info("fetching missing transactions: %s", decision.reason)
         context.set_not_serving(f"it is fetching transactions from {source}")
         try:
@@ -110,7 +109,7 @@ async def _end_delay(context: Context, term: int) -> None:
     if state.replica and state.replica.delayed:
         decision = await context.tracker.promotion(state.history or state.applied, term)
         if decision.action is PromotionStep.WAIT:
-            _refuse(context, decision.reason)
+            context.refuse(decision.reason)
         log.warning("ending the replication delay for the promotion")
         await context.control.end_delay()
 
@@ -124,7 +123,7 @@ async def _apply_relay_log(context: Context, term: int) -> History:
     except StorageError as error:
         group_state = await context.group_record.read()
         if not (group_state.forced and group_state.owner_term == term):
-            _refuse(context, f"{error.message}; {_remedy(context)}")
+            context.refuse(f"{error.message}; {_remedy(context)}")
         log.warning("promoted by an operator without its relay log: %s", error.message)
         await context.control.detach()
         return (await context.control.read()).applied
@@ -133,8 +132,3 @@ async def _apply_relay_log(context: Context, term: int) -> History:
 def _remedy(context: Context) -> str:
     override = f"coordctl failover {context.group} --to {context.member}"
     return f"promote another member, or accept data loss: {override}"
-
-
-def _refuse(context: Context, reason: str) -> NoReturn:
-    context.set_objection(reason)
-    raise RetryLater(reason)

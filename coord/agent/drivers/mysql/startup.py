@@ -1,21 +1,25 @@
-"""Before the server starts: decides whether its data is created, cloned or used as it is."""
+"""Before the server starts: reads the facts and runs the steps of start_rules.py."""
 
 import asyncio
 import logging
-from typing import Final
+from contextlib import suppress
+from functools import partial
+from typing import Final, assert_never
 
-from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.base import RetryLater, RoleContext, retried
 from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.group_record import GroupState
-from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
+from coord.agent.drivers.group_record import UNKNOWN, GroupState
+from coord.agent.drivers.lineage import PromotionDecision
 from coord.agent.drivers.mysql.context import Context
-from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
+from coord.agent.drivers.mysql.start_rules import RULES, Fact, Step
+from coord.agent.drivers.start_plan import StartRunner
+from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 
 POLL_S: Final = 0.3
-COORDINATOR_TIMEOUT_S: Final = 1.5
+OFFLINE_S: Final = 1.5
 """A standby that has data starts without the coordinator after this long."""
 FIRST_BACKOFF_MS: Final = 2000
 MAX_BACKOFF_MS: Final = 60_000
@@ -27,6 +31,9 @@ class Startup:
         self._server = context.server
         self._requested: PromotionDecision | None = None
         """Not stored: after a failure or a crash the copy is compared with the primary again."""
+        self._runner = StartRunner(RULES)
+        self._group_state = UNKNOWN
+        self._source = self._clone_reason = ""
         self._staged = ""
         """The name of the database that has been staged."""
         self._failure = ""
@@ -35,131 +42,131 @@ class Startup:
 
     def request_clone(self, decision: PromotionDecision) -> None:
         context = self._context
-        context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
+        self._report_clone(decision.reason)
         if context.now() >= self._retry_at:
             self._requested = decision
             context.restart(f"re-cloning: {decision.reason}")
 
-    def _has_data(self) -> bool:
-        return bool(self._server.name()) and not self._server.marked(Flag.INCOMPLETE)
-
-    def _foreign(self, group_state: GroupState) -> str:
-        name = self._server.name()
-        if not name or not group_state.data or name == group_state.data:
-            return ""
-        return (
-            f"{self._server.data} holds database {name}, but group {self._context.group} "
-            f"has {group_state.data}. To replace it with a clone of the primary, move it away or "
-            f"run coord-agent reinit"
-        )
-
-    async def _read_group_state(self) -> GroupState:
-        group_state = await self._context.group_record.read()
-        if group_state.data:
-            self._context.bootstrap.end()
-        if group_state.data and not self._server.name():
-            await self._server.finish_creation(group_state.data)
-        return group_state
-
-    async def for_primary(self, role_context: RoleContext) -> None:
-        context, server = self._context, self._server
-        self._requested = None
-        try:
-            group_state = await self._read_group_state()
-        except Unavailable as error:
-            raise RetryLater(error.message) from None
-        if group_state.data and (self._foreign(group_state) or not self._has_data()):
-            context.set_objection(
-                self._foreign(group_state) or "it has no complete copy of its group's data"
-            )
-            raise RetryLater(context.objection)
-        if server.name():
-            context.set_objection("")
-        else:
-            await self._require_no_database()
-            name = await self._create()
-            await self._require_no_database()  # A member may have joined meanwhile.
-            try:
-                await context.group_record.set_promotable(
-                    role_context.slot, role_context.term, name, (context.member,)
-                )
-            except (Unavailable, OutcomeUnknown) as error:
-                raise RetryLater(error.message) from None
-            context.bootstrap.end()
-            await server.finish_creation(name)
-
-    async def _create(self) -> str:
-        server = self._server
-        # A result that could not be registered yet is reused.
-        if not self._staged or not server.directory.staged():
-            self._staged = ""
-            with self._context.bootstrap.attempt():
-                self._staged = await server.create()
-        return self._staged
-
-    async def _require_no_database(self) -> None:
-        context = self._context
-        try:
-            context.set_objection(await context.tracker.creation_objection())
-        except Unavailable as error:
-            raise RetryLater(error.message) from None
-        if context.objection:
-            raise RetryLater(context.objection)
-
-    async def for_standby(self) -> None:
-        """Existing data is started even if cloning fails: a successor may have to query it."""
-        context, server = self._context, self._server
-        requested, self._requested = self._requested, None
+    async def run(self, role_context: RoleContext) -> None:
+        """Without a term, this keeps trying until there are data to start."""
         while True:
-            try:
-                async with asyncio.timeout(COORDINATOR_TIMEOUT_S if self._has_data() else None):
-                    group_state = await self._read_group_state()
-                    if not group_state.data and not server.name():
-                        context.set_objection(await context.tracker.creation_objection())
-            except (Unavailable, TimeoutError):
-                group_state = GroupState("", ())
-            foreign = self._foreign(group_state)
-            usable = self._has_data() and not foreign
-            if server.directory.reinit_requested():
-                requested = PromotionDecision(
-                    PromotionStep.RECLONE, "an operator ran coord-agent reinit"
-                )
-            elif foreign:
-                requested = None
-                context.set_objection(foreign)
-            elif not usable:
-                requested = PromotionDecision(
-                    PromotionStep.RECLONE, "it has no data yet", expendable=True
-                )
-            if (
-                requested and group_state.data and await self._clone(requested, group_state)
-            ) or (usable and self._has_data()):
-                server.mark(Flag.DIVERGED, on=False)
-                return
-            requested = None
+            read = partial(self._read, role_context, self._requested)
+            run = partial(self._run_step, role_context, self._requested)
+            self._requested, self._group_state = None, UNKNOWN
+            with retried() if role_context.term else suppress(Unavailable, TimeoutError):
+                return await self._runner.attempt(read, run)
             await asyncio.sleep(POLL_S)
 
-    async def _clone(self, decision: PromotionDecision, group_state: GroupState) -> bool:
-        context = self._context
-        context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
-        if context.now() < self._retry_at:
-            return False
+    # ---- facts ----
+
+    async def _read(
+        self, role_context: RoleContext, requested: PromotionDecision | None, fact: Fact | Flag
+    ) -> bool:
+        match fact:
+            case Flag():
+                return self._server.marked(fact)
+            case Fact.TERM:
+                return bool(role_context.term)
+            case Fact.EMPTY:
+                return not self._server.name()
+            case Fact.COMPLETE:
+                return self._is_complete()
+            case Fact.ONLINE:
+                return self._group_state is not UNKNOWN
+            case Fact.GROUP_HAS_DATA:
+                return bool(self._group_state.data)
+            case Fact.FOREIGN:
+                return self._server.name() not in ("", self._group_state.data)
+            case Fact.FORCED:
+                return self._group_state.forced
+            case Fact.CANNOT_FOLLOW:
+                return requested is not None
+            case Fact.EXPENDABLE:
+                return requested is not None and requested.expendable
+            case Fact.SOURCE:
+                return self._context.now() >= self._retry_at and await self._find_source()
+
+    def _is_complete(self) -> bool:
+        return bool(self._server.name()) and not self._server.marked(Flag.INCOMPLETE)
+
+    async def _find_source(self) -> bool:
         try:
-            if (source := await context.source(group_state)) is None:
-                return False
+            source = await self._context.source(self._group_state)
         except Unavailable as error:
             self._failure = f"cannot query the primary: {error.message}"
             return False
-        log.info("copying the data of %s", source.address)
+        self._source = source.address if source else ""
+        return source is not None
+
+    # ---- steps ----
+
+    async def _run_step(
+        self, role_context: RoleContext, requested: PromotionDecision | None, step: Step
+    ) -> None:
+        context, server = self._context, self._server
+        match step:
+            case Step.READ_RECORD if role_context.term:
+                self._group_state = await context.group_record.read()
+            case Step.READ_RECORD:
+                with suppress(Unavailable, TimeoutError):
+                    async with asyncio.timeout(OFFLINE_S if self._is_complete() else None):
+                        self._group_state = await context.group_record.read()
+            case Step.INSTALL:
+                await self._install(self._group_state.data)
+            case Step.CHECK_OTHERS:
+                if reason := await context.tracker.creation_objection():
+                    context.refuse(reason)
+                context.set_objection("")
+            case Step.CREATE:
+                # A result that could not be registered yet is reused.
+                if not self._staged or not server.directory.staged():
+                    self._staged = ""
+                    with context.bootstrap.attempt():
+                        self._staged = await server.create()
+            case Step.REGISTER:
+                await context.group_record.set_promotable(
+                    role_context.slot, role_context.term, self._staged, (context.member,)
+                )
+                await self._install(self._staged)
+            case Step.REPORT_CLONE if server.marked(Flag.REINIT):
+                self._report_clone("an operator ran coord-agent reinit")
+            case Step.REPORT_CLONE:
+                self._report_clone(requested.reason if requested else "it has no data yet")
+            case Step.CLONE | Step.CLONE_EXPENDABLE:
+                await self._clone(expendable=step is Step.CLONE_EXPENDABLE)
+            case Step.START_CANDIDATE:
+                context.set_objection("")
+            case Step.START_STANDBY:
+                server.mark(Flag.DIVERGED, on=False)
+            case Step.WAIT_FOR_SOURCE:
+                raise RetryLater("there is no primary to copy from")
+            case Step.REFUSE_EMPTY:
+                context.refuse("it has no complete copy of its group's data")
+            case Step.REFUSE_FOREIGN:
+                context.refuse(
+                    f"{server.data} holds database {server.name()}, but group {context.group} has "
+                    f"{self._group_state.data}. To replace it with a clone of the primary, move it "
+                    f"away or run coord-agent reinit"
+                )
+            case _:
+                assert_never(step)
+
+    async def _install(self, name: str) -> None:
+        self._context.bootstrap.end()
+        if not self._server.name():
+            await self._server.finish_creation(name)
+
+    def _report_clone(self, reason: str) -> None:
+        self._clone_reason = reason
+        self._context.set_objection("; ".join(filter(None, (reason, self._failure))))
+
+    async def _clone(self, *, expendable: bool) -> None:
+        """A failure ends the attempt, because `reinit --discard` has deleted the data by then."""
+        context, name, reason = self._context, self._group_state.data, self._clone_reason
+        log.info("copying the data of %s", self._source)
         context.tracker.reset()
         try:
-            await self._server.clone(
-                source.address,
-                group_state.data,
-                reason=decision.reason,
-                # The comparison may have been with the predecessor of a forced primary.
-                expendable=decision.expendable and not (group_state.forced and self._has_data()),
-            )
+            await self._server.clone(self._source, name, reason=reason, expendable=expendable)
         except CoordError as error:
             self._failure = f"cloning failed: {error.message}"
             log.log(
@@ -168,6 +175,5 @@ class Startup:
             self._retry_at = context.now() + self._backoff_ms
             self._backoff_ms = min(2 * self._backoff_ms, MAX_BACKOFF_MS)
             await self._server.prepare()
-            return False
+            raise RetryLater(self._failure) from None
         self._failure, self._backoff_ms = "", FIRST_BACKOFF_MS
-        return True

@@ -11,15 +11,14 @@ everything else from the server.
 import asyncio
 import logging
 import signal
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, assert_never
 
 from coord.agent.actions import RoleChange
 from coord.agent.drivers import continuity
-from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
+from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext, retried
 from coord.agent.drivers.bootstrap import Bootstrap
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectoryLock
 from coord.agent.drivers.examination import Examination
@@ -29,7 +28,7 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.lineage import Acks, PromotionStep
 from coord.agent.drivers.lineage_tracker import LineageTracker
-from coord.agent.drivers.postgres import eligibility, rejoin
+from coord.agent.drivers.postgres import eligibility
 from coord.agent.drivers.postgres.archive.monitor import ArchiveMonitor
 from coord.agent.drivers.postgres.client_sessions import PostgresSessions
 from coord.agent.drivers.postgres.clone import Cloner
@@ -43,28 +42,26 @@ from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.standby import StandbyMonitor
+from coord.agent.drivers.postgres.start_facts import OFFLINE_S, StartFacts
+from coord.agent.drivers.postgres.start_rules import RULES, Step
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import ControlFile
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.start_plan import StartRunner
 from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
-from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
+from coord.errors import CoordError, StorageError
 from coord.interfaces import Clock
 
 log = logging.getLogger("coord.agent")
 
-OFFLINE_S: Final = 2.0
-"""How long a member with data waits for the coordinator, or a former primary for a successor or a
-new term, before its server starts read-only."""
-SOURCE_TIMEOUT_S: Final = 10.0
+NO_DATA: Final = "it has no data yet"
 CHECKPOINT_S: Final = 60.0
 """The limit for the checkpoint before a demotion."""
-CHECKPOINT_RECORD_BYTES: Final = 120
-"""The least space that a shutdown checkpoint takes in the WAL."""
 
 
 class PostgresDriver(DatabaseDriver):
@@ -107,6 +104,7 @@ class PostgresDriver(DatabaseDriver):
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
         self._examiner = Examiner(server)
+        self._runner = StartRunner(RULES)
         self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
         self._problem = ""
         """Why the server could not be prepared or promoted."""
@@ -186,15 +184,102 @@ class PostgresDriver(DatabaseDriver):
         try:
             await self._cloner.recover()
             await self._archive.note_stop()
-            await (
-                self._prepare_primary(role_context)
-                if role_context.term
-                else self._prepare_standby()
-            )
+            facts = StartFacts(self._context, role_context, self._monitor)
+            with retried():
+                await self._runner.attempt(facts.read, partial(self._run_step, facts))
         except StorageError as error:
             self._problem = error.message
             raise RetryLater(error.message) from None
         self._problem = ""
+
+    async def _run_step(self, facts: StartFacts, step: Step) -> None:
+        server, cloner, role_context = self._server, self._cloner, facts.role_context
+        match step:
+            case Step.READ_RECORD:
+                await self._read_record(facts)
+            case Step.INSTALL:
+                await self._finish_creation(facts.group_state.data)
+            case Step.VALIDATE:
+                await server.validate()
+            case Step.CHECK_OTHERS:
+                if reason := await self._lineage.creation_objection():
+                    raise StorageError(reason)
+            case Step.CREATE:
+                self._problem = ""
+                with self._bootstrap.attempt():
+                    facts.claim = ((await cloner.create()).data, History())
+            case Step.COMPARE:
+                own = facts.replayed()
+                await self._require_promotable(role_context, own, facts.group_state)
+                facts.claim = (facts.control.data, own)
+            case Step.REPORT_EMPTY:
+                self._problem = NO_DATA if facts.group_state.data else ""
+            case Step.MARK_DIVERGED:
+                await self._mark(Flag.REWIND)
+            case Step.KEEP_WAL:
+                await self._keep_wal(facts)
+            case Step.CLONE:
+                await self._clone(facts.upstream, self._problem, expendable=False)
+            case Step.RECLONE:
+                repair = facts.repair
+                await self._clone(facts.upstream, repair.reason, expendable=repair.expendable)
+            case Step.REWIND:
+                log.info("rewinding to the data of %s", facts.upstream)
+                self._lineage.reset()
+                await cloner.rewind(facts.upstream, expendable=facts.repair.expendable)
+            case Step.FOLLOW:
+                self._lineage.reset()
+                await self._mark(Flag.STANDBY)
+            case Step.START_AGAIN:
+                assert isinstance(self._monitor, PrimaryMonitor)
+                await self._monitor.write_settings()
+            case Step.START_PRIMARY:
+                await self._start_primary(facts)
+            case Step.START_CANDIDATE:
+                await self._start_standby("", candidate=True)
+            case Step.START_STANDBY:
+                if facts.kept_wal:
+                    await self._archive.note_rejoin()
+                await self._start_standby(facts.upstream)
+            case Step.WAIT_FOR_SOURCE:
+                raise RetryLater(f"no primary to copy from: {facts.source_problem}")
+            case Step.WAIT_UNCHANGED:
+                self._problem = ""
+                raise RetryLater("this database is left unchanged until its group has a primary")
+            case Step.REFUSE_EMPTY:
+                raise StorageError(
+                    f"{server.data} is empty, but group {role_context.group} has a database: only "
+                    f"a member with a copy can be primary. If all copies are lost, delete the "
+                    f"group and create it again"
+                )
+            case Step.REFUSE_FOREIGN:
+                raise StorageError(facts.foreign)
+            case Step.REFUSE_RESTORE:
+                raise StorageError(
+                    f"a restored backup separates {server.data} from the primary's data, so it may "
+                    f"have commits that the primary lacks. To replace it with a clone of the "
+                    f"primary: coord-agent reinit. To continue with these data instead, stop all "
+                    f"agents, delete the group, create it again, and start this agent first"
+                )
+            case _:
+                assert_never(step)
+
+    async def _mark(self, flag: Flag, *, on: bool = True) -> None:
+        await self._context.write(partial(self._server.mark, flag, on=on))
+
+    async def _read_record(self, facts: StartFacts) -> None:
+        if facts.role_context.term:
+            facts.group_state = await self._group_record.read()
+        else:
+            with suppress(CoordError, TimeoutError):
+                async with asyncio.timeout(OFFLINE_S):
+                    facts.group_state = await self._group_record.read()
+        if facts.group_state.data:
+            self._note_group_has_data()
+
+    def _note_group_has_data(self) -> None:
+        self._unadopted = None
+        self._bootstrap.end()
 
     async def _finish_creation(self, identifier: str) -> None:
         self._bootstrap.end()
@@ -202,147 +287,38 @@ class PostgresDriver(DatabaseDriver):
             continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
-    async def _check_data(self, group_state: GroupState | None) -> ControlFile | None:
-        if group_state and group_state.data:
-            self._unadopted = None
-            self._bootstrap.end()
-            # Another member may have restored the same backup, and its copy is the one that counts.
-            if group_state.record.primary == self._context.identity.id:
-                await self._finish_creation(group_state.data)
-            if reason := eligibility.check_system_identifier(self._context, group_state):
-                raise StorageError(reason, directory=self._server.data)
-        control = self._server.control()
-        if control is not None:
-            await self._server.validate()
-        return control
-
-    async def _prepare_primary(self, role_context: RoleContext) -> None:
-        server, last = self._server, self._monitor
-        same_term = (
-            isinstance(last, PrimaryMonitor) and last.term == role_context.term and not last.problem
-        )
-        if (
-            isinstance(last, PrimaryMonitor)
-            and same_term
-            and server.control()
-            and not server.is_standby
-        ):
-            await last.write_settings()
-            return
-        with _retried():
-            group_state = await self._group_record.read()
-        control = await self._check_data(group_state)
-        if control is None and group_state.data:
-            raise StorageError(
-                f"{server.data} is empty, but group {role_context.group} has a database: only a "
-                f"member with a copy can be primary. If all copies are lost, delete the group and "
-                f"create it again",
-                directory=server.data,
-            )
-        if control is None:
-            await self._require_no_database()
-            control, own = await self._create(), History()
-            await self._require_no_database()  # A member may have joined meanwhile.
-        elif await self._may_skip_recovery(role_context, control, group_state):
-            own = rejoin.stored_history(server, control.timeline, control.checkpoint)
-        elif isinstance(last, StandbyMonitor) and last.stalled and server.marked(Flag.REWIND):
-            # Hot standby cannot start from a checkpoint with too many open subtransactions.
-            own = rejoin.replayed_history(server, control)
-            with _retried():
-                await self._require_promotable(role_context, own, group_state)
+    async def _keep_wal(self, facts: StartFacts) -> None:
+        self._note_group_has_data()
+        if facts.reinit:
+            self._problem = "coord-agent reinit was requested"
+        elif self._server.control() is None:
+            self._problem = NO_DATA
         else:
-            await self._start_standby("", candidate=True)
-            return
-        primary = PrimaryMonitor(self._context, role_context)
-        with _retried():
-            await primary.claim(group_state, control.data, own)
-        await self._finish_creation(control.data)
-        if server.is_standby:  # Archive recovery ends by itself, on a new timeline.
-            await self._context.write(partial(server.mark, Flag.RECOVERY))
-            await self._context.write(partial(server.mark, Flag.STANDBY, on=False))
+            self._problem = f"it does not have the data of {facts.upstream} yet"
+        await self._archive.keep(facts.upstream)
+        facts.kept_wal = True
+
+    async def _clone(self, source: str, reason: str, *, expendable: bool) -> None:
+        log.info("cloning the data of %s: %s", source, reason)
+        self._lineage.reset()
+        await self._cloner.clone(source, reason=reason, expendable=expendable)
+
+    async def _start_primary(self, facts: StartFacts) -> None:
+        identifier, own = facts.claim or (facts.control.data, facts.checkpointed())
+        primary = PrimaryMonitor(self._context, facts.role_context)
+        await primary.claim(facts.group_state, identifier, own)
+        await self._finish_creation(identifier)
+        if self._server.is_standby:  # Archive recovery ends by itself, on a new timeline.
+            await self._mark(Flag.RECOVERY)
+            await self._mark(Flag.STANDBY, on=False)
         await primary.write_settings()
         self._monitor = primary
 
-    async def _create(self) -> ControlFile:
-        self._problem = ""
-        with self._bootstrap.attempt():
-            return await self._cloner.create()
-
-    async def _require_no_database(self) -> None:
-        with _retried():
-            if reason := await self._lineage.creation_objection():
-                raise StorageError(reason, directory=self._server.data)
-
-    async def _may_skip_recovery(
-        self, role_context: RoleContext, control: ControlFile, group_state: GroupState
-    ) -> bool:
-        """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
-        server = self._server
-        if server.is_standby or server.marked(Flag.REWIND) or (self._monitor and self._monitor.problem):
-            return False
-        if eligibility.is_approved_upgrade(server, group_state):
-            return True
-        if (
-            not group_state.data
-        ):  # It may be a former primary: no member may be on a newer timeline.
-            own = History.postgres(control.timeline, rejoin.END_OF_WAL)
-            with _retried():
-                return not (await self._lineage.promotion(own, role_context.term)).reason
-        if not control.clean or group_state.record.primary != role_context.member:
-            return False
-        end = control.checkpoint + CHECKPOINT_RECORD_BYTES
-        with _retried():
-            own = rejoin.stored_history(server, control.timeline, end)
-            decision = await self._lineage.promotion(own, role_context.term)
-        # It keeps its timeline, so no member that is down may be ahead of it.
-        current = self._lineage.verified or continuity.unchanged(server.data)
-        current = current or all(self._lineage.peers.values())
-        return current and decision.action is PromotionStep.PROMOTE and not decision.reason
-
-    async def _prepare_standby(self) -> None:
-        server, context, cloner = self._server, self._context, self._cloner
-        group_state, source = None, None
-        with suppress(CoordError, TimeoutError):
-            async with asyncio.timeout(OFFLINE_S):
-                group_state = await self._group_record.read()
-        if cloner.directory.reinit_requested():
-            with suppress(Unavailable):
-                source = await rejoin.find_source(context, OFFLINE_S, wait=False)
-        reinit = source is not None  # Without a primary this may be the only copy.
-        control = None if reinit else await self._check_data(group_state)
-        if control is None:
-            reason = "coord-agent reinit was requested" if reinit else "it has no data yet"
-            if group_state is not None:
-                if not group_state.data:
-                    await self._require_no_database()
-                self._problem = reason if group_state.data else ""
-            with _retried():
-                source = await rejoin.find_source(context, SOURCE_TIMEOUT_S, wait=True)
-                self._problem = reason
-                await self._archive.keep(source.address)
-                await rejoin.clone(context, cloner, source, reason)
-                await self._archive.note_rejoin()
-        elif group_state is not None:
-            with suppress(Unavailable):
-                source = await rejoin.find_source(context, OFFLINE_S, wait=not server.is_standby)
-            if source and rejoin.needs_repair(server, control, source):
-                await self._check_data(source.group_state)
-                self._problem = f"it does not have the data of {source.address} yet"
-                with _retried():
-                    await self._archive.keep(source.address)
-                    await rejoin.repair(context, cloner, control, source)
-                    await self._archive.note_rejoin()
-        if not server.is_standby and not server.is_managed:
-            self._problem = ""
-            raise RetryLater("this database is left unchanged until its group has a primary")
-        await self._start_standby(source.address if source else "")
-
     async def _start_standby(self, address: str, *, candidate: bool = False) -> None:
-        server = self._server
-        if not server.is_standby:
-            # In this order: afterwards only Flag.REWIND shows that the server was writable.
-            for mark in (Flag.REWIND, Flag.STANDBY):
-                await self._context.write(partial(server.mark, mark))
+        if not self._server.is_standby:
+            # In this order: afterwards only the first shows that the server was writable.
+            await self._mark(Flag.REWIND)
+            await self._mark(Flag.STANDBY)
         standby = self._monitor = self._new_standby_monitor()
         await standby.write_settings(address)
         standby.candidate = candidate
@@ -401,7 +377,7 @@ class PostgresDriver(DatabaseDriver):
             # The owner may refuse to open. The monitor redirects an adopted standby once it has.
             other = role_context.primary not in ("", role_context.member)
             if other and not server.keeps_upstream:
-                with _retried():
+                with retried():
                     await self._monitor.follow(role_context.primary_address)
         if change in self._hooks.role_changes:
             await self._hooks.change_role(change, role_context)
@@ -437,7 +413,7 @@ class PostgresDriver(DatabaseDriver):
     async def _open(self, role_context: RoleContext) -> None:
         """Returns when the server accepts writes and is monitored as the primary."""
         monitor, self._must_compare = self._monitor, False
-        with _retried():
+        with retried():
             if isinstance(monitor, StandbyMonitor):
                 monitor.candidate = True
                 state = await read_final_state(monitor.session)
@@ -460,17 +436,15 @@ class PostgresDriver(DatabaseDriver):
                 await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
             await await_promotion(self._server, self.set_not_serving)
-        for mark in (Flag.REWIND, Flag.CLONE):
-            await self._context.write(partial(self._server.mark, mark, on=False))
+        await self._mark(Flag.REWIND, on=False)
+        await self._mark(Flag.CLONE, on=False)
         self._cloner.directory.cancel_reinit()
         await self._archive.start_primary()
-        with _retried():
+        with retried():
             await primary.start(promoted=state.in_recovery)
 
     async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
-        group_state, control = await self._group_record.read(), self._server.control()
-        if control is None:
-            raise StorageError(f"{self._server.data} is empty", directory=self._server.data)
+        group_state, control = await self._group_record.read(), self._server.require_control()
         own = (
             group_state.record.confirmed
             if state.stored.contains(group_state.record.confirmed)
@@ -508,12 +482,3 @@ class PostgresDriver(DatabaseDriver):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is PromotionStep.PROMOTE else decision.reason
-
-
-@contextmanager
-def _retried() -> Iterator[None]:
-    """Keeps a coordinator or server that does not answer from using up the restart budget."""
-    try:
-        yield
-    except (Unavailable, OutcomeUnknown) as error:
-        raise RetryLater(error.message) from None

@@ -114,6 +114,11 @@ class Server:
     def control(self) -> ControlFile | None:
         return load_control(self.data)
 
+    def require_control(self) -> ControlFile:
+        if (control := self.control()) is None:
+            raise StorageError(f"{self.data} is empty", directory=self.data)
+        return control
+
     @property
     def is_standby(self) -> bool:
         """The server starts as a standby."""

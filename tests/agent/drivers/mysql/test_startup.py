@@ -19,7 +19,6 @@ def context(monkeypatch, tmp_path):
         clone=AsyncMock(), prepare=AsyncMock(), finish_creation=AsyncMock(), data=tmp_path
     )
     server.marked = lambda flag: (tmp_path / flag).exists()
-    server.directory.reinit_requested = (tmp_path / "coord.reinit").exists
     return context
 
 
@@ -35,7 +34,7 @@ async def test_no_server_starts_on_a_directory_that_a_failed_clone_has_emptied(c
 
     request.write_text("discard")
     server.name.return_value, server.clone.side_effect = "orders", clone
-    await startup.Startup(context).for_standby()
+    await startup.Startup(context).run(Mock(term=0))
     assert server.name() == "orders"
 
 
@@ -47,5 +46,5 @@ async def test_data_that_arrive_while_an_empty_member_waits_are_not_replaced(con
         return None
 
     context.server.name.return_value, context.source.side_effect = "", source
-    await startup.Startup(context).for_standby()
+    await startup.Startup(context).run(Mock(term=0))
     context.server.clone.assert_not_called()
