@@ -127,6 +127,11 @@ def test_no_server_starts_on_missing_or_foreign_data():
     require(mysql, "start_standby", *own)
 
 
+def test_another_database_is_neither_flagged_nor_pointed_at_the_source():
+    require(postgres, "mark_diverged", "!FOREIGN_TO_SOURCE")
+    require(postgres, "start_standby", "clone", "!ONLINE", "!SOURCE", "!FOREIGN_TO_SOURCE")
+
+
 def test_an_adopted_primary_becomes_a_standby_only_of_a_source():
     require(postgres, "start_standby", "STANDBY", "MANAGED", "clone", "reclone", "rewind")
 

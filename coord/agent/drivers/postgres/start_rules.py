@@ -103,10 +103,10 @@ RULES: Final = (
     Rule([Not(Fact.SOURCE), *_UNMANAGED_PRIMARY], [Step.WAIT_UNCHANGED]),
     Rule([Not(Fact.SOURCE)], [Step.START_STANDBY]),
     # ---- with data and a source ----
+    Rule([Fact.FOREIGN_TO_SOURCE], [Step.REFUSE_FOREIGN]),
     Rule([Fact.OTHER_RESTORE], [Step.REFUSE_RESTORE]),
     Rule([*_UNFLAGGED_STANDBY, Not(Fact.DIVERGED)], [Step.START_STANDBY]),
     Rule(_UNFLAGGED_STANDBY, [Step.MARK_DIVERGED], final=False),
-    Rule([Fact.FOREIGN_TO_SOURCE], [Step.REFUSE_FOREIGN]),
     Rule([], [Step.KEEP_WAL], final=False),
     Rule([Fact.SOURCE_STALE, *_UNMANAGED_PRIMARY], [Step.WAIT_UNCHANGED]),
     Rule([Fact.SOURCE_STALE], [Step.START_STANDBY]),
