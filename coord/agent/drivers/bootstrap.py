@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from coord.agent.drivers.base import RetryLater
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage.layout import MYSQL, POSTGRES, Layout, is_empty
 from coord.errors import CoordError
@@ -37,15 +37,13 @@ def check_command(settings: Database) -> Iterator[Finding]:
             f"full path"
         )
     if not any("{target}" in argument for argument in argv):
-        yield Finding(
-            "bootstrap_command has no {target}: it must restore into $COORD_CLONE_TARGET then",
-            fatal=False,
+        yield warning(
+            "bootstrap_command has no {target}: it must restore into $COORD_CLONE_TARGET then"
         )
     if any(os.path.exists(settings.data / layout.marker) for layout in (POSTGRES, MYSQL)):
-        yield Finding(
+        yield warning(
             "bootstrap_command is set, but this member has data: remove it, or the backup is "
-            "restored again if this host and the group's record are both lost",
-            fatal=False,
+            "restored again if this host and the group's record are both lost"
         )
 
 

@@ -161,10 +161,6 @@ class DataDirectory:
         """Sets copies of these files aside."""
         await self._do(lambda disk: disk.keep_wal(paths, reason, expendable=expendable))
 
-    def reinit_requested(self) -> bool:
-        """Whether an operator wants these data replaced by a clone. `install` clears it."""
-        return (self._settings.data / Flag.REINIT).exists()
-
     def cancel_reinit(self) -> None:
         (self._settings.data / Flag.REINIT).unlink(missing_ok=True)
 
@@ -175,8 +171,7 @@ class DataDirectory:
         except (OSError, ValueError) as error:
             data = self._settings.data
             raise StorageError(
-                f"cannot work on {data}: {error}. Check the disk, its free space and permissions",
-                directory=data,
+                f"cannot work on {data}: {error}. Check the disk, its free space and permissions"
             ) from None
 
     async def _do(self, work: Callable[[Replacement], T]) -> T:
@@ -199,22 +194,18 @@ class DataDirectoryLock:
         if pid := self._server_pid():
             raise StorageError(
                 f"a server that this agent has not started (process {pid}) runs on {self._data}: "
-                f"stop it, and make sure that only the agent starts it",
-                directory=self._data,
-                pid=str(pid),
+                f"stop it, and make sure that only the agent starts it"
             )
         try:
             self._lock()
         except BlockingIOError:
             raise StorageError(
-                f"another agent manages {self._data}: stop it, or change the `data` setting",
-                directory=self._data,
+                f"another agent manages {self._data}: stop it, or change the `data` setting"
             ) from None
         except OSError as error:
             raise StorageError(
                 f"cannot lock the data directory {self._data}: {error.strerror}. Make it "
-                f"writable for the agent",
-                directory=self._data,
+                f"writable for the agent"
             ) from None
 
     def resume(self) -> None:
@@ -262,8 +253,7 @@ class DataDirectoryLock:
         except OSError as error:
             raise StorageError(
                 f"cannot find out whether a server is running: {self._pid_file}: "
-                f"{error.strerror}. Make it readable for the agent",
-                directory=self._data,
+                f"{error.strerror}. Make it readable for the agent"
             ) from None
         pid = abs(pid)  # PostgreSQL negates it in single-user mode.
         return pid if may_work_in(pid, owner, self._data) else 0

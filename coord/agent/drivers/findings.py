@@ -9,3 +9,7 @@ class Finding:
     """The cause and the remedy."""
     fatal: bool = True
     """False: a warning, which leaves the exit code at 0."""
+
+
+def warning(message: str) -> Finding:
+    return Finding(message, fatal=False)

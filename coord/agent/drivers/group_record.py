@@ -53,6 +53,9 @@ class GroupState(NamedTuple):
     forced: bool = False
     """An operator chose that owner."""
 
+    def is_forced(self, term: int) -> bool:
+        return self.forced and self.owner_term == term
+
 
 UNKNOWN = GroupState("", ())
 """Stands in while no node has answered. Compare it by identity."""

@@ -6,7 +6,7 @@ import re
 
 from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import RoleContext
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Hooks, Program, Run
 from coord.agent.timeouts import effective_ms
@@ -78,7 +78,7 @@ def examine_restarts(program: Program, hooks: Hooks) -> list[Finding]:
         "without its latest data, as Redis does, they copy that and lose theirs. Set restarts = 0 "
         "in [process], so that a standby takes over; for Redis, see docs/how-to/redis.md"
     )
-    return [Finding(message, fatal=False)]
+    return [warning(message)]
 
 
 async def _post(url: str, context: RoleContext) -> str:

@@ -183,7 +183,7 @@ class LineageTracker:
             # These nodes cannot report an operator's override, so a wait might never end.
             excluded = bool(group_state.promotable) and me.member not in group_state.promotable
             me = replace(me, verified=True, forced=bool(term) and excluded)
-        elif group_state.forced and group_state.owner_term == term != record.term:
+        elif group_state.is_forced(term) and term != record.term:
             me = replace(me, forced=True)
         if lineage.self_sufficient(me, record):
             decision = lineage.promotion(me, record, {})

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.scratch import Scratch, scratch_directory, server_can
 from coord.agent.drivers.settings import Database
 from coord.agent.process.guardian_client import GuardianClient
@@ -41,7 +41,7 @@ async def run_trial(
             except StorageError as error:
                 return [Finding(f"in a trial start, {error.message}")]
             except TimeoutError:
-                return [Finding(f"the trial start was given up after {TIMEOUT_S} s", fatal=False)]
+                return [warning(f"the trial start was given up after {TIMEOUT_S} s")]
             finally:  # Nothing may write to the directory while it is deleted.
                 processes.close()
                 await guardian.close()
@@ -82,7 +82,7 @@ def untried_script(script: Path, outside: re.Pattern[bytes]) -> list[Finding]:
             if found := outside.search(text):
                 words = " ".join(found[0].decode(errors="replace").split())
                 message = f"first_sql was not tried, because `{words}` can act outside the database"
-                return [Finding(message, fatal=False)]
+                return [warning(message)]
             names = map(os.fsdecode, INCLUDE.findall(text))
             included = {(one.parent / n).resolve() for n in names for one in (script, file)}
             files += included - set(files)
@@ -114,7 +114,7 @@ def check_listen(settings: Database, listen: str, *, needs_all: bool) -> Iterato
     if not bound:
         yield Finding("the server could not listen on any address: correct listen")
     elif not own:  # It may be forwarded, as into a container.
-        yield Finding(f"[member] address: this host has no address {settings.host}", fatal=False)
+        yield warning(f"[member] address: this host has no address {settings.host}")
     elif not any(bound & {one, "::" if ":" in one else "0.0.0.0"} for one in own):
         yield Finding(
             f"the agent could not reach its server at {settings.host}, which listens only on "
@@ -122,9 +122,7 @@ def check_listen(settings: Database, listen: str, *, needs_all: bool) -> Iterato
         )
     with suppress(OSError, ValueError):
         if settings.port < int(Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text()):
-            yield Finding(
-                f"port {settings.port} needs the capability CAP_NET_BIND_SERVICE", fatal=False
-            )
+            yield warning(f"port {settings.port} needs the capability CAP_NET_BIND_SERVICE")
 
 
 def _local_addresses(name: str) -> set[str]:

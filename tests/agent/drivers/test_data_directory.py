@@ -226,9 +226,9 @@ async def test_a_copy_that_filled_the_disk_waits_for_more_space(member, monkeypa
 async def test_reinit_is_done_once(member, request_text, kept):
     await member.clone("a")
     put(member.data, ["coord.reinit"], request_text)
-    assert member.directory.reinit_requested()
+    assert (member.data / "coord.reinit").exists()
     await member.clone()
-    assert not member.directory.reinit_requested()
+    assert not (member.data / "coord.reinit").exists()
     assert len(member.set_aside()) == kept
     member.check_layout()
 
@@ -237,7 +237,7 @@ async def test_a_reinit_request_survives_a_rewind(member):
     put(member.data, ["coord.reinit"], "")
     (await member.directory.check_out() / "coord.reinit").unlink(missing_ok=True)
     await member.directory.check_in()
-    assert member.directory.reinit_requested()
+    assert (member.data / "coord.reinit").exists()
 
 
 @pytest.mark.slow

@@ -160,7 +160,7 @@ class ReplicationControl(ABC):
         if state.replica is None:
             return state
         if state.replica.delayed:
-            raise StorageError("it is a delayed standby", directory=self.server.data)
+            raise StorageError("it is a delayed standby")
         await self.start_applier()
         await self.execute("STOP REPLICA IO_THREAD")
         return await self.wait_applied((await self.read()).history or History())
@@ -172,9 +172,7 @@ class ReplicationControl(ABC):
                 if (state := await self.read()).applied.contains(target):
                     break
                 cause = (state.replica and state.replica.apply_error) or "replication was stopped"
-                raise StorageError(
-                    f"it cannot apply what it had received: {cause}", directory=self.server.data
-                )
+                raise StorageError(f"it cannot apply what it had received: {cause}")
             await asyncio.sleep(POLL_S)
         return state
 

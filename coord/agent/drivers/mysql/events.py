@@ -256,7 +256,7 @@ class Events:
             try:
                 await asyncio.to_thread(files.write, file, record.encode(), self._server.settings)
             except OSError as error:
-                raise StorageError(f"cannot write {file}: {error}", directory=file.parent) from None
+                raise StorageError(f"cannot write {file}: {error}") from None
             self._saved = record
         self._record = record
         return record

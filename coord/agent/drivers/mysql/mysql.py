@@ -138,9 +138,7 @@ class MysqlControl(ReplicationControl):
         except Unavailable as error:
             if error_number(error) not in RELAY_LOG_ERRORS:
                 raise
-            raise StorageError(
-                f"it cannot apply what it had received: {error.message}", directory=self.server.data
-            ) from None
+            raise StorageError(f"it cannot apply what it had received: {error.message}") from None
         return await self.read()
 
     async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:

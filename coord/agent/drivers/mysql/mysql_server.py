@@ -8,6 +8,7 @@ from typing import Final
 
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.mysql.configuration import write_private
+from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
 from coord.agent.drivers.mysql.server import Server
@@ -47,7 +48,7 @@ class MysqlProvisioner(Provisioner):
                     await self._clone_instance(staging, socket, source)
                     break
                 except Unavailable as error:
-                    if not attempts_left or int(error.facts.get("errno", 0)) not in DONOR_ERRORS:
+                    if not attempts_left or error_number(error) not in DONOR_ERRORS:
                         raise
                     log.warning("the clone failed and is retried: %s", error.message)
                 await asyncio.sleep(RETRY_S)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.data_directory import MYSQL, DataDirectoryLock, is_empty
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.mysql import preflight_writers as writers
 from coord.agent.drivers.mysql.accounts import NO_PASSWORD
 from coord.agent.drivers.mysql.configuration import NAME, PID_FILE, Configuration
@@ -43,10 +43,6 @@ KEPT: Final = {"gtid-domain-id": "0", "lower-case-table-names": "0", "server-id"
 SYSTEM_SCHEMAS: Final = "('mysql', 'sys', 'information_schema', 'performance_schema')"
 
 
-def _warning(message: str) -> Finding:
-    return Finding(message, fatal=False)
-
-
 async def preflight(settings: ServerSettings) -> list[Finding]:
     configuration = Configuration(settings, member="")
     try:
@@ -63,13 +59,13 @@ async def preflight(settings: ServerSettings) -> list[Finding]:
     except Unavailable as error:
         if error_number(error) != CANNOT_CONNECT or tls_failed(error):
             findings.append(
-                _warning(
+                warning(
                     f"the running server was not examined: {error.message}. That needs the "
                     f"account '{settings.role}'@'%' with ALL PRIVILEGES and the agent's password"
                 )
             )
         elif configuration.adopting():
-            findings.append(_warning("the server is not running, so only its files were examined"))
+            findings.append(warning("the server is not running, so only its files were examined"))
     if (
         not DataDirectoryLock(settings.data, PID_FILE).server_runs()
         and not configuration.adopting()
@@ -88,16 +84,14 @@ def _options(settings: ServerSettings, configuration: Configuration) -> Iterator
             yield Finding(f"{name} filters replication, so a failover would lose data: remove it")
         elif name == "datadir":
             if Path(value).resolve() != settings.data.resolve():
-                yield _warning(f"datadir={value} is ignored: data is {settings.data}")
+                yield warning(f"datadir={value} is ignored: data is {settings.data}")
         elif not same and name not in (*LOGS, "init-file", "pid-file", "plugin-load-add"):
-            yield _warning(f"{name}={value} is overridden: the server runs with {options[name]}")
+            yield warning(f"{name}={value} is overridden: the server runs with {options[name]}")
     listen = options["bind-address"].split(",")
     if all(one.startswith(LOOPBACK) for one in listen) and not settings.host.startswith(LOOPBACK):
-        yield _warning(
-            f"the server listens only on {listen[0]}, not on {settings.host}: set listen"
-        )
+        yield warning(f"the server listens only on {listen[0]}, not on {settings.host}: set listen")
     if "/" in options.get("innodb-data-file-path", ""):
-        yield _warning(
+        yield warning(
             "this member cannot be cloned: move the directory in innodb-data-file-path to "
             "innodb-data-home-dir"
         )
@@ -108,14 +102,14 @@ def _options(settings: ServerSettings, configuration: Configuration) -> Iterator
             yield Finding(f"MySQL allows {MAX_MYSQL_PASSWORD} bytes in a password: shorten it")
         return
     if settings.tls and not options.get("ssl-cert"):
-        yield _warning("TLS is required, and before 11.4 MariaDB needs ssl-cert and ssl-key for it")
+        yield warning("TLS is required, and before 11.4 MariaDB needs ssl-cert and ssl-key for it")
     if settings.tls and not settings.tls_ca and not is_on(options.get("require-secure-transport")):
-        yield _warning(
+        yield warning(
             "MariaDB replication reconnects without TLS to a primary that stops offering it: "
             "set tls_ca, or require-secure-transport=ON on all members"
         )
     if is_on(options.get("encrypt-binlog")):
-        yield _warning("with encrypt-binlog, a restarted standby cannot apply its relay logs")
+        yield warning("with encrypt-binlog, a restarted standby cannot apply its relay logs")
 
 
 def _data(settings: ServerSettings, configuration: Configuration) -> Iterator[Finding]:
@@ -141,9 +135,9 @@ def _data(settings: ServerSettings, configuration: Configuration) -> Iterator[Fi
             f"log-bin={options['log-bin']} would abandon the binary log {existing}: correct it"
         )
     if not settings.config_file:
-        yield _warning("the server will read no my.cnf: set config_file to keep its settings")
+        yield warning("the server will read no my.cnf: set config_file to keep its settings")
     if "log-bin" not in configuration.inherited() | configuration.given:
-        yield _warning(
+        yield warning(
             f"there is no binary log in {data}. If it is elsewhere, set config_file or the "
             f"option log-bin: without it, existing replicas cannot continue"
         )
@@ -195,7 +189,7 @@ def _binary(settings: ServerSettings) -> Iterator[Finding]:
         if written > version:
             yield Finding(f"{file} names a newer version than {settings.server}: set programs")
         elif written < version and not isinstance(settings, Mysql):
-            yield _warning(f"{file} names an older version: run mariadb-upgrade after the start")
+            yield warning(f"{file} names an older version: run mariadb-upgrade after the start")
 
     # The server opens some files even for this, so it gets no real paths.
     given = (*settings.file_options, *settings.options)
@@ -214,7 +208,7 @@ def _binary(settings: ServerSettings) -> Iterator[Finding]:
     for line in result.stderr.splitlines():
         if found := re.search(r"\[ERROR\].*?((unknown|while setting|invalid) .*)", line, re.I):
             if plugins and found[2].lower() == "unknown":
-                yield _warning(f"unless a plugin defines it, the server will not start: {found[1]}")
+                yield warning(f"unless a plugin defines it, the server will not start: {found[1]}")
             else:
                 yield Finding(f"the server rejects an option: {found[1]}")
 
@@ -245,7 +239,7 @@ async def _running_server(
     users += "account_locked = 'N'" if mysql else "is_role = 'N' AND user != 'mariadb.sys'"
     if found := await names(f"{users} AND {NO_PASSWORD}"):
         findings.append(
-            _warning(
+            warning(
                 f"accounts without a password: {found}. The agent restricts root to the socket "
                 f"and drops anonymous accounts; set a password for any others"
             )
@@ -256,7 +250,7 @@ async def _running_server(
         "SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables "
         f"WHERE engine != 'InnoDB' AND table_schema NOT IN {SYSTEM_SCHEMAS}"
     ):
-        findings.append(_warning(f"not safe in a crash or a clone; convert to InnoDB: {found}"))
+        findings.append(warning(f"not safe in a crash or a clone; convert to InnoDB: {found}"))
     external = (
         "SELECT file_name FROM information_schema.files WHERE file_name LIKE '/%.ibd'"
         if mysql
@@ -264,7 +258,7 @@ async def _running_server(
         "WHERE filename LIKE '/%.ibd'"
     )
     if found := await names(external):
-        findings.append(_warning(f"a re-clone will fail until these are moved away: {found}"))
+        findings.append(warning(f"a re-clone will fail until these are moved away: {found}"))
     return findings
 
 
@@ -289,7 +283,7 @@ def _replication(channels: list[Row]) -> Iterator[Finding]:
 
 
 def _variables(data: Path, running: Options, options: Options) -> Iterator[Finding]:
-    yield _warning("the server is running: stop it and disable its service before the agent starts")
+    yield warning("the server is running: stop it and disable its service before the agent starts")
     changed = {
         name: running[name]
         for name, default in KEPT.items()

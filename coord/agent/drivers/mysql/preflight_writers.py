@@ -3,10 +3,9 @@
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections, Row
 from coord.agent.drivers.mysql.events import STATUSES, events_query
@@ -32,25 +31,23 @@ ADMINISTRATORS: Final = (
 )
 """MariaDB's accounts and roles that read_only does not restrict."""
 
-_warning = partial(Finding, fatal=False)
-
 
 def check_options(configuration: Configuration) -> Iterator[Finding]:
     given = configuration.given
     for name in ("init-slave", "init-replica"):
         if WRITE.search(given.get(name, "")):
-            yield _warning(
+            yield warning(
                 f"{name} writes on a standby whenever replication starts, and each time the "
                 f"standby is cloned again: remove the statements that write"
             )
     if WRITE.search(given.get("init-connect", "")):
-        yield _warning(
+        yield warning(
             "init-connect writes, so a standby will disconnect ordinary clients: write only if "
             "@@read_only is off"
         )
     with suppress(OSError):  # Another check reports that.
         if WRITE.search(configuration.init_statements()):
-            yield _warning(
+            yield warning(
                 "init-file writes on each member at each start, and that is not replicated: "
                 "run such statements on the primary, for example in an on_promote hook"
             )
@@ -92,7 +89,7 @@ async def check_server(settings: ServerSettings, configuration: Configuration) -
             f"these accounts can write to a standby, which is then cloned again: "
             f"{_listed(accounts)}. Revoke READ_ONLY ADMIN, and before MariaDB 10.11 also SUPER"
         )
-    return list(map(_warning, findings))
+    return list(map(warning, findings))
 
 
 def _qualified(rows: Iterable[Row]) -> str:

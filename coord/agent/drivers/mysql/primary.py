@@ -80,12 +80,10 @@ class PrimaryMonitor:
         if server.marked(Flag.FIRST_SQL):
             await self._run_first_sql()
         group_state = await self._context.group_record.read()
-        if (
-            group_state.forced
-            and group_state.owner_term == self._role_context.term != group_state.record.term
-        ):
+        term = self._role_context.term
+        if group_state.is_forced(term) and term != group_state.record.term:
             await self._avoid_lost_gtids(group_state.record.position)
-        await control.begin_term(self._role_context.term)
+        await control.begin_term(term)
         await self._record(group_state, resumed=False)
         server.mark(Flag.BEHIND, on=False)
         await self._verify()

@@ -28,7 +28,7 @@ async def catch_up(context: Context, term: int) -> None:
     if not tracker.verified:
         group_state = await context.group_record.read()
         reason = context.unmanaged_source(await context.control.read(), group_state)
-        if reason and not (group_state.forced and group_state.owner_term == term):
+        if reason and not group_state.is_forced(term):
             context.refuse(reason)
     await _end_delay(context, term)
     failed: dict[str, str] = {}
@@ -122,7 +122,7 @@ async def _apply_relay_log(context: Context, term: int) -> History:
         return (await context.control.drain()).applied
     except StorageError as error:
         group_state = await context.group_record.read()
-        if not (group_state.forced and group_state.owner_term == term):
+        if not group_state.is_forced(term):
             context.refuse(f"{error.message}; {_remedy(context)}")
         log.warning("promoted by an operator without its relay log: %s", error.message)
         await context.control.detach()

@@ -59,7 +59,7 @@ def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | 
                 servers.add(one.server)
                 last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
     except (OSError, struct.error) as error:
-        raise StorageError(f"cannot read its relay log: {error}", directory=index.parent) from None
+        raise StorageError(f"cannot read its relay log: {error}") from None
     return Unapplied(first.file, first.offset, ",".join(last.values()), servers) if first else None
 
 
@@ -73,7 +73,7 @@ def _transactions(index: Path, file: str, offset: int) -> Iterator[RelayedTransa
         path = index.parent / entry
         for start, kind, event in _events(path, offset if path.name == file else FIRST_EVENT):
             if kind == ENCRYPTION:
-                raise StorageError("its relay log is encrypted", directory=index.parent)
+                raise StorageError("its relay log is encrypted")
             if kind == BEGIN:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
                 standalone = bool(flags & STANDALONE)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from coord.agent.drivers.data_directory import MYSQL, DataDirectory
 from coord.agent.drivers.flags import Flag
@@ -56,7 +56,7 @@ class Server:
         try:
             yield
         except (OSError, ValueError) as error:
-            raise StorageError(f"cannot use {self.data}: {error}", directory=self.data) from None
+            raise StorageError(f"cannot use {self.data}: {error}") from None
 
     # ---- data ----
 
@@ -68,8 +68,7 @@ class Server:
                 return name
         raise StorageError(
             f"{self.data} is not empty and was not created by coord-agent. Move it away, or adopt "
-            f"the database by writing a name for it into {self.data / NAME}",
-            directory=self.data,
+            f"the database by writing a name for it into {self.data / NAME}"
         )
 
     def marked(self, flag: Flag) -> bool:

@@ -185,7 +185,7 @@ class StandbyMonitor:
         self._source, self._waiting = source, ""
         self._compare_progress(own, source)
         self._listed = not group_state.promotable or context.member in group_state.promotable
-        if server.directory.reinit_requested():
+        if server.marked(Flag.REINIT):
             self._reclone(
                 PromotionDecision(PromotionStep.RECLONE, "an operator ran coord-agent reinit")
             )

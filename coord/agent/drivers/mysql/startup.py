@@ -8,7 +8,7 @@ from typing import Final, assert_never
 
 from coord.agent.drivers.base import RetryLater, RoleContext, retried
 from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.group_record import UNKNOWN, GroupState
+from coord.agent.drivers.group_record import UNKNOWN
 from coord.agent.drivers.lineage import PromotionDecision
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.start_rules import RULES, Fact, Step
@@ -130,8 +130,10 @@ class Startup:
                 await self._install(self._staged)
             case Step.REPORT_CLONE if server.marked(Flag.REINIT):
                 self._report_clone("an operator ran coord-agent reinit")
+            case Step.REPORT_CLONE if requested and self._is_complete():
+                self._report_clone(requested.reason)
             case Step.REPORT_CLONE:
-                self._report_clone(requested.reason if requested else "it has no data yet")
+                self._report_clone("it has no data yet")
             case Step.CLONE | Step.CLONE_EXPENDABLE:
                 await self._clone(expendable=step is Step.CLONE_EXPENDABLE)
             case Step.START_CANDIDATE:

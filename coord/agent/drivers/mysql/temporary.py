@@ -14,7 +14,7 @@ import pymysql
 from pymysql.constants import CLIENT
 
 from coord.agent.drivers.mysql.configuration import Configuration
-from coord.agent.drivers.mysql.connections import Connections, Row, rejected
+from coord.agent.drivers.mysql.connections import Connections, rejected
 from coord.agent.drivers.mysql.layout import DIRECTORIES
 from coord.agent.drivers.mysql.options import canonical, option_lines
 from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
@@ -100,9 +100,6 @@ class TemporaryServer:
         """The server starts despite many errors, such as a plugin that it cannot load."""
         lines = self._scratch.output("server")
         return [line.partition("[ERROR] ")[2] for line in lines if "[ERROR] " in line]
-
-    async def query(self, statement: str) -> list[Row]:
-        return await Connections(self._settings).query(self._socket, statement)
 
     async def run_first_sql(self, script: Path) -> None:
         await asyncio.to_thread(self._execute, script)

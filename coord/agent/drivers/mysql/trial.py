@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from coord.agent.drivers.certificates import check_pair, check_trusted
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.mariadb_server import MariadbProvisioner
 from coord.agent.drivers.mysql.mysql_server import MysqlProvisioner
@@ -68,7 +68,7 @@ async def trial(settings: ServerSettings, scratch: Scratch) -> list[Finding]:
                 f"a new database has no time zone tables, so default-time-zone={zone} works only "
                 f"in a clone: on the first primary, load the tables before you set it"
             )
-            findings.append(Finding(message, fatal=False))
+            findings.append(warning(message))
     if not creates:  # Plugins that are installed in the real database define options too.
         options = [
             option if option.lstrip("-").startswith("loose") else f"loose-{option}"

@@ -108,7 +108,7 @@ class Cloner:
         if await self.directory.in_thread(is_ready):
             await self.directory.install("a new database was created")
 
-    async def clone(self, primary: str, *, reason: str = "", expendable: bool = False) -> None:
+    async def clone(self, primary: str, *, reason: str, expendable: bool) -> None:
         """Replaces the data by a copy of the server at host:port."""
         directory = self.directory
         await self._back_off()
@@ -127,10 +127,10 @@ class Cloner:
         except CoordError:
             await directory.discard_staged()
             raise
-        await directory.install(reason or f"cloned from {primary}", expendable=expendable)
+        await directory.install(reason, expendable=expendable)
         self._failures = 0
 
-    async def rewind(self, primary: str, *, expendable: bool = False) -> None:
+    async def rewind(self, primary: str, *, expendable: bool) -> None:
         """Discards what the primary never had. Clones only if a rewind is proven impossible."""
         await self._back_off()
         await self._identify(primary)
@@ -182,8 +182,7 @@ class Cloner:
         if local not in own.values() and (local / version).exists():
             raise StorageError(
                 f"the primary has a tablespace in {local}, but {local / version} exists here and "
-                f"is not part of {self._server.data}: if no other server uses it, move it away",
-                directory=local,
+                f"is not part of {self._server.data}: if no other server uses it, move it away"
             )
         return local
 
@@ -209,8 +208,7 @@ class Cloner:
         if not (new / POSTGRES.marker).exists() or _control(new).data != identifier:
             raise StorageError(
                 f"the clone left no copy of the primary's database ({identifier}) in {new}: "
-                f"clone_command must restore it into {{target}}",
-                directory=new,
+                f"clone_command must restore it into {{target}}"
             )
         make_standby(new, self._settings)
         if self._settings.clone_command:

@@ -84,8 +84,7 @@ class Configuration:
         if file is None or not os.access(file, os.R_OK):
             raise StorageError(
                 f"cannot read {file or self._data / USER_CONF}: set [postgres] config_file to the "
-                f"postgresql.conf of this server",
-                directory=self._data,
+                f"postgresql.conf of this server"
             )
         return file
 
@@ -177,8 +176,7 @@ class Configuration:
             self._write(managed, runtime)
         except OSError as error:
             raise StorageError(
-                f"cannot configure the server: {error.filename}: {error.strerror}",
-                directory=self._data,
+                f"cannot configure the server: {error.filename}: {error.strerror}"
             ) from None
 
     def _write(self, managed: Mapping[str, str], runtime: Mapping[str, str]) -> None:

@@ -170,9 +170,7 @@ class PostgresDriver(DatabaseDriver):
         self.set_not_serving("")
         # A primary that was stopped cleanly is compared under its next term, before it starts.
         recovers = self._server.is_standby or (self._server.data / PID_FILE).exists()
-        self._must_compare = (
-            not role_context.term and recovers and self._server.is_managed
-        )
+        self._must_compare = not role_context.term and recovers and self._server.is_managed
         if self._monitor:
             self._monitor.stop()
             self._monitor.replication = None
@@ -327,7 +325,7 @@ class PostgresDriver(DatabaseDriver):
 
     def _new_standby_monitor(self) -> StandbyMonitor:
         self._archive.start()
-        return StandbyMonitor(self._context, self._cloner.directory, self._archive.releasable)
+        return StandbyMonitor(self._context, self._archive.releasable)
 
     # ---- a server that the previous agent started ----
 
@@ -475,10 +473,8 @@ class PostgresDriver(DatabaseDriver):
             return reason
         if eligibility.is_approved_upgrade(self._server, group_state):
             return ""
-        forced = group_state.forced and group_state.owner_term == role_context.term
-        if not forced and (
-            reason := eligibility.manual_promotion_reason(self._context, group_state)
-        ):
+        reason = eligibility.manual_promotion_reason(self._context, group_state)
+        if reason and not group_state.is_forced(role_context.term):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is PromotionStep.PROMOTE else decision.reason

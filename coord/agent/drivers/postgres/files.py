@@ -32,9 +32,7 @@ def write_file(
         owner = settings.owner if os.geteuid() == 0 else None
         write_atomically(path, content, mode=mode, owner=owner)
     except OSError as error:
-        raise StorageError(
-            f"cannot write {path}: {error.strerror}", directory=settings.data
-        ) from None
+        raise StorageError(f"cannot write {path}: {error.strerror}") from None
 
 
 def remove_file(settings: Database, name: str) -> None:

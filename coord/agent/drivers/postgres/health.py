@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.postgres.connections import rejected, sqlstate, tls_failed
-from coord.agent.drivers.postgres.server import PID_FILE, Server
+from coord.agent.drivers.postgres.server import Server, postmaster_pid
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.timeouts import HUNG_S, scaled
 from coord.core.warnings import ReplicationCode, StatusWarning
@@ -110,9 +110,7 @@ class RecoveryProgress:
 
     def _sample(self) -> dict[int, tuple[bytes, int, int]]:
         """Maps each pid to its position in the work, its bytes of I/O and its CPU ticks."""
-        try:
-            postmaster = int((self._data / PID_FILE).read_bytes().split()[0])
-        except (OSError, IndexError, ValueError):
+        if not (postmaster := postmaster_pid(self._data)):
             return {}
         found = {}
         for process in Path("/proc").glob("[0-9]*"):

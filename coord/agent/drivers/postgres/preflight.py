@@ -8,12 +8,11 @@ import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres import preflight_access as access
 from coord.agent.drivers.postgres import preflight_writers as writers
@@ -37,8 +36,6 @@ from coord.errors import StorageError
 TOOL_TIMEOUT_S: Final = 20
 SLOT_DATABASE: Final = slice(80, 84)
 """The database OID in a slot's state file; zero for a physical slot."""
-
-_warning = partial(Finding, fatal=False)
 
 
 async def preflight(settings: Postgres) -> list[Finding]:
@@ -114,7 +111,7 @@ def _check_installation(settings: Postgres) -> Iterator[Finding]:
             yield Finding(f"{path} is missing: install PostgreSQL's server and client packages")
     for name in ("PGHOSTADDR", "PGSERVICE"):
         if os.environ.get(name):
-            yield _warning(f"{name} can redirect the agent's connections: unset it for the agent")
+            yield warning(f"{name} can redirect the agent's connections: unset it for the agent")
 
 
 def _check_syntax(settings: Postgres, file: Path | None, data: str) -> Iterator[Finding]:
@@ -152,21 +149,21 @@ def _check_parameters(
 ) -> Iterator[Finding]:
     synchronous = settings.synchronous_mode != SynchronousMode.OFF
     for name, value in parameters.corrections(configured, synchronous=synchronous).items():
-        yield _warning(f"{name} = {configured[name]} is overridden: the agent needs {value}")
+        yield warning(f"{name} = {configured[name]} is overridden: the agent needs {value}")
     for name, value in Configuration(settings).altered().items():
         if name in parameters.MANAGED:
-            yield _warning(f"the agent sets {name}, and will remove it from {AUTO_CONF}")
+            yield warning(f"the agent sets {name}, and will remove it from {AUTO_CONF}")
         elif settings.parameters.get(name, value) != value:
-            yield _warning(f"{AUTO_CONF} overrides `options`: run ALTER SYSTEM RESET {name}")
+            yield warning(f"{AUTO_CONF} overrides `options`: run ALTER SYSTEM RESET {name}")
     hints = is_true(configured.get("wal_log_hints", "on"))
     if not hints and control.get("Data page checksum version") == "0":
-        yield _warning("without data checksums, pg_rewind needs wal_log_hints = on")
+        yield warning("without data checksums, pg_rewind needs wal_log_hints = on")
     if not is_true(configured.get("full_page_writes", "on")):
-        yield _warning("pg_rewind needs full_page_writes = on")
+        yield warning("pg_rewind needs full_page_writes = on")
     if 0 < to_int(configured.get("max_wal_senders", "0")) < 4:
-        yield _warning("raise max_wal_senders: each standby needs one, and two while it is cloned")
+        yield warning("raise max_wal_senders: each standby needs one, and two while it is cloned")
     if re.search("[1-9]", configured.get("recovery_min_apply_delay", "")) and not settings.nosync:
-        yield _warning("this standby has recovery_min_apply_delay: set nosync and nofailover")
+        yield warning("this standby has recovery_min_apply_delay: set nosync and nofailover")
 
 
 def _check_slots(settings: Postgres, configured: Mapping[str, str]) -> Iterator[Finding]:
@@ -185,7 +182,7 @@ def _check_slots(settings: Postgres, configured: Mapping[str, str]) -> Iterator[
             fatal=limit <= len(slots),
         )
     if slots and "max_slot_wal_keep_size" not in configured:
-        yield _warning(
+        yield warning(
             f"the slots {', '.join(slots)} are invalidated once they are "
             f"{parameters.DEFAULTS['max_slot_wal_keep_size']} behind: drop those that are unused, "
             f"and set max_slot_wal_keep_size for another limit"
@@ -197,16 +194,16 @@ def _check_takeover(
 ) -> Iterator[Finding]:
     """What changes when the agent starts this server for the first time."""
     if port:
-        yield _warning(f"a server is running on {settings.data}: stop it before the agent starts")
+        yield warning(f"a server is running on {settings.data}: stop it before the agent starts")
     if port and port != settings.port:
-        yield _warning(f"the port changes from {port} to {settings.port}, as in [member] address")
+        yield warning(f"the port changes from {port} to {settings.port}, as in [member] address")
     if settings.listen == "*" and configured.get("listen_addresses") != "*":
-        yield _warning("the server will listen on all addresses: set [postgres] listen to limit it")
+        yield warning("the server will listen on all addresses: set [postgres] listen to limit it")
     if (
         configured.get("synchronous_standby_names")
         and settings.synchronous_mode == SynchronousMode.OFF
     ):
-        yield _warning(
+        yield warning(
             "the agent clears synchronous_standby_names: to keep synchronous replication, set "
             '[postgres] synchronous to "on" or "strict"'
         )
@@ -216,7 +213,7 @@ def _check_takeover(
             name = option.lower().replace("-", "_")
             replaced = name in ("port", "listen_addresses", "config_file", "data_directory")
             if not replaced and configured.get(name) != value:
-                yield _warning(f"{name} was set on the server's command line: add it to `options`")
+                yield warning(f"{name} was set on the server's command line: add it to `options`")
     yield from _check_patroni(settings.data)
 
 
@@ -224,13 +221,13 @@ def _check_patroni(data: Path) -> Iterator[Finding]:
     with suppress(FileNotFoundError, ValueError, AttributeError):
         state = json.loads((data / PATRONI_STATE).read_bytes())
         pause = "" if state.get("pause") else "run `patronictl pause --wait`, then "
-        yield _warning(f"Patroni has managed this server: {pause}stop and disable it on all hosts")
+        yield warning(f"Patroni has managed this server: {pause}stop and disable it on all hosts")
         if slots := patroni_member_slots(data):
-            yield _warning(
+            yield warning(
                 f"Patroni's slots {', '.join(slots)} are dropped as members move to coord"
             )
         if state.get("slots"):
-            yield _warning(
+            yield warning(
                 f"the agent does not advance the permanent slots ({', '.join(state['slots'])})"
                 f" on standbys: drop them there"
             )
@@ -241,12 +238,12 @@ def _check_patroni(data: Path) -> Iterator[Finding]:
 def _check_debian(directory: Path) -> Iterator[Finding]:
     with suppress(OSError):
         if re.search(r"^\s*auto\b", read_text(directory / "start.conf"), re.MULTILINE):
-            yield _warning(
+            yield warning(
                 f"the system starts this server at boot, possibly as a second primary: write "
                 f"`disabled` into {directory / 'start.conf'}"
             )
     with suppress(OSError):
         if re.search(r"^\s*\w", read_text(directory / "environment"), re.MULTILINE):
-            yield _warning(
+            yield warning(
                 f"{directory / 'environment'} is not read: set its variables for the agent"
             )

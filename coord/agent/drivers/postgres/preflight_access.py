@@ -11,7 +11,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres import hba
 from coord.agent.drivers.postgres.adoption import upstream_of
 from coord.agent.drivers.postgres.conf_syntax import is_true, read_text
@@ -47,7 +47,7 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
             connector = Connector(replace(settings, port=port))
             ((superuser, standbys, weak_commits),) = await connector.query(connector.local, LOGIN)
     except TimeoutError:
-        return [Finding("the running server does not answer queries", fatal=False)], []
+        return [warning("the running server does not answer queries")], []
     except Unavailable as error:
         message = f"cannot log in as {settings.role}: {error.message}"
         other_rules = settings.access or settings.parameters.keys() & {"ssl", "hba_file"}
@@ -63,7 +63,7 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
             "a role or database lowers synchronous_commit (psql: \\drds): a failover can lose "
             'its commits, so with synchronous = "strict" the agent resets it'
         )
-        return [Finding(message, fatal=False)], standbys
+        return [warning(message)], standbys
     return [], standbys
 
 
@@ -99,10 +99,9 @@ def check_hba(
             return
     rules = hba.parse_rules(text)
     if trusted := [str(rule.line) for rule in rules if rule.method == "trust"]:
-        yield Finding(
+        yield warning(
             f"{source}, line {', '.join(trusted)}: `trust` admits TCP connections without a "
-            f"password; use scram-sha-256",
-            fatal=False,
+            f"password; use scram-sha-256"
         )
     mode = _sslmode(settings)
     offered = is_true(configured.get("ssl", "off")) and mode != "disable"

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.preflight_access import QUERY_TIMEOUT_S
@@ -24,10 +24,9 @@ FROM pg_subscription WHERE subenabled ORDER BY 1"""
 def check_cron(configured: Mapping[str, str]) -> Iterator[Finding]:
     loaded = re.search(r"\bpg_cron\b", configured.get("shared_preload_libraries", ""))
     if loaded and not is_true(configured.get("cron.use_background_workers", "off")):
-        yield Finding(
+        yield warning(
             "pg_cron logs in at the host and port that each job was scheduled with, which after a "
-            "failover may be a standby's: set cron.use_background_workers = on",
-            fatal=False,
+            "failover may be a standby's: set cron.use_background_workers = on"
         )
 
 
@@ -43,5 +42,5 @@ async def check_subscriptions(settings: Postgres, port: int) -> list[Finding]:
         remedy = f'set [postgres] synchronous to "on" or "strict", and {remedy}'
     if names := ", ".join(name for name, waits in rows if asynchronous or not waits):
         message = f"after a failover, these subscriptions can miss changes for good: {names}"
-        return [Finding(f"{message}; {remedy}", fatal=False)]
+        return [warning(f"{message}; {remedy}")]
     return []

@@ -33,7 +33,7 @@ from coord.agent.drivers.postgres.configuration import (
     USER_CONF,
     Configuration,
 )
-from coord.agent.drivers.postgres.server import PID_FILE, load_control
+from coord.agent.drivers.postgres.server import is_ready, load_control
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.timeline import RESTORED, ControlFile
 from coord.agent.drivers.postgres.tools import Tools
@@ -118,7 +118,7 @@ class Restorer:
             while not server.ended.done():
                 await asyncio.wait([server.ended], timeout=POLL_S)
                 await self._directory.in_thread(output.forward)
-                if not promoted and await self._directory.in_thread(lambda: _is_open(staged.data)):
+                if not promoted and await self._directory.in_thread(lambda: is_ready(staged.data)):
                     promoted = True
                     processes.send_signal(server, signal.SIGINT)
         finally:
@@ -171,25 +171,17 @@ def _postgres(staged: Postgres, *mode: str) -> tuple[str, ...]:
     return (str(program), *mode, "-D", str(data), f"--config_file={data / CONF}")
 
 
-def _is_open(data: Path) -> bool:
-    """The eighth line of the file is the server's status, which is never translated."""
-    with suppress(FileNotFoundError):
-        return [line.strip() for line in read_text(data / PID_FILE).split("\n")[7:8]] == ["ready"]
-    return False
-
-
 def _check_backup(staged: Postgres) -> None:
     new = staged.data
     if not (new / POSTGRES.marker).exists():
-        raise StorageError("bootstrap_command left no database in {target}", directory=new)
+        raise StorageError("bootstrap_command left no database in {target}")
     if problem := version_problem(new, staged.program("postgres")):
-        raise StorageError(problem, directory=new)
+        raise StorageError(problem)
     for link in (new / "pg_wal", *files.entries(new / "pg_tblspc")):
         if link.is_symlink() and link.resolve().is_relative_to(new):
             raise StorageError(
                 f"{link.relative_to(new)} links to a directory in {{target}}, which will be moved: "
-                f"restore it to its final place",
-                directory=new,
+                f"restore it to its final place"
             )
 
 
@@ -208,8 +200,7 @@ def _prepare(staged: Postgres, own: Postgres) -> str:
     if not (backup.find() or member.find()):
         raise StorageError(
             f"the backup has no {USER_CONF}: have bootstrap_command add it with pg_hba.conf, or "
-            f"set [postgres] config_file",
-            directory=new,
+            f"set [postgres] config_file"
         )
     # Files that the member has of its own stay, but only the command says where recovery ends.
     restored = Configuration(replace(staged, config_file=None)).configured()

@@ -6,7 +6,7 @@ from typing import Final
 
 from psycopg import pq, sql
 
-from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.server import Server
@@ -71,13 +71,13 @@ async def check_replication_role(settings: Postgres) -> list[Finding]:
     except (Unavailable, TimeoutError):
         return []
     if superuser:
-        return [Finding(f"replication_role {role} is a superuser: choose another", fatal=False)]
+        return [warning(f"replication_role {role} is a superuser: choose another")]
     if standby and superuser is None:
         message = (
             f"replication_role {role} does not exist yet, and this standby cannot use it until "
             f"the primary's agent has created it: set the key there first"
         )
-        return [Finding(message, fatal=False)]
+        return [warning(message)]
     return []
 
 

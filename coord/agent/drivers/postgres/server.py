@@ -56,11 +56,24 @@ def load_control(data: Path) -> ControlFile | None:
             return None
         raise StorageError(
             f"{data} is not empty, but has no PostgreSQL database; move it away, or change "
-            f"[postgres] data",
-            directory=data,
+            f"[postgres] data"
         ) from None
     except (OSError, ValueError) as error:
-        raise StorageError(f"{data} cannot be read: {error}", directory=data) from None
+        raise StorageError(f"{data} cannot be read: {error}") from None
+
+
+def postmaster_pid(data: Path) -> int:
+    """0 if there is none. The file has a negative number in single-user mode."""
+    with suppress(OSError, ValueError, IndexError):
+        return max(0, int((data / PID_FILE).read_bytes().split()[0]))
+    return 0
+
+
+def is_ready(data: Path) -> bool:
+    """The eighth line of the file is the server's status, which is never translated."""
+    with suppress(FileNotFoundError, IndexError):
+        return (data / PID_FILE).read_bytes().split(b"\n")[7].strip() == b"ready"
+    return False
 
 
 def startup_problems(settings: Postgres) -> list[str]:
@@ -116,7 +129,7 @@ class Server:
 
     def require_control(self) -> ControlFile:
         if (control := self.control()) is None:
-            raise StorageError(f"{self.data} is empty", directory=self.data)
+            raise StorageError(f"{self.data} is empty")
         return control
 
     @property
@@ -143,7 +156,7 @@ class Server:
     async def validate(self) -> None:
         """Call this before changing existing data. Raises StorageError if they cannot be used."""
         if problems := await asyncio.to_thread(startup_problems, self.settings):
-            raise StorageError("; ".join(problems), directory=self.data)
+            raise StorageError("; ".join(problems))
         self._adoption.begin()
 
     @property
@@ -224,9 +237,8 @@ class Server:
 
     def signal(self, number: signal.Signals) -> None:
         """Signals the postmaster, if there is one."""
-        with suppress(OSError, ValueError, IndexError):
-            pid = int((self.data / PID_FILE).read_bytes().split()[0])
-            if pid > 0:  # Negative in single-user mode.
+        with suppress(OSError):
+            if pid := postmaster_pid(self.data):
                 os.kill(pid, number)
 
     async def insufficient_limits(self) -> str:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from coord.agent.drivers.data_directory import DataDirectory
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import PromotionStep
@@ -60,9 +59,7 @@ class Upstream:
 class StandbyMonitor(Monitor):
     """The standby's monitor. It lasts until the server stops or is promoted."""
 
-    def __init__(
-        self, context: Context, directory: DataDirectory, releasable: Callable[[int], int]
-    ) -> None:
+    def __init__(self, context: Context, releasable: Callable[[int], int]) -> None:
         """`releasable`: given the replayed position, where the WAL to retain begins."""
         super().__init__()
         self.candidate = False
@@ -77,7 +74,6 @@ class StandbyMonitor(Monitor):
         """When a node last named the primary."""
         self._context = context
         self._server = context.server
-        self._directory = directory
         self._releasable = releasable
         self._address: str | None = None
         """The server to stream from. Empty: none. None: as the previous agent left it."""
@@ -277,7 +273,7 @@ class StandbyMonitor(Monitor):
             if self.stalled and self._server.marked(Flag.REWIND):
                 self._restart("it cannot open read-only")
             return None
-        reinit = self._directory.reinit_requested()
+        reinit = self._server.marked(Flag.REINIT)
         if reinit and owner and await self._read_primary(owner.address):
             self._restart("coord-agent reinit was requested")
             return None

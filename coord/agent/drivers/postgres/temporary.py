@@ -5,17 +5,17 @@ import os
 import shutil
 import signal
 from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.passwords import as_utf8
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres.binaries import data_version
-from coord.agent.drivers.postgres.conf_syntax import INCLUDES, format_lines, read_text
+from coord.agent.drivers.postgres.conf_syntax import INCLUDES, format_lines
 from coord.agent.drivers.postgres.configuration import LOCATIONS, USER_CONF, Configuration
 from coord.agent.drivers.postgres.connections import SESSION_OPTIONS
-from coord.agent.drivers.postgres.server import PID_FILE
+from coord.agent.drivers.postgres.server import is_ready
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.scratch import Scratch, scratch_directory, server_can
 from coord.agent.process.guardian_client import GuardianClient
@@ -36,7 +36,6 @@ PRIVATE: Final = {
 }
 """Keeps it away from the member's port, archive and logs."""
 STATISTICS_IN_MEMORY: Final = 15
-STATUS_LINE: Final = slice(7, 8)
 IS_SUPERUSER: Final = "SELECT 1 / current_setting('is_superuser')::bool::int"
 
 
@@ -91,9 +90,7 @@ class TemporaryServer:
         return self._scratch.server(self._command(values | overrides), self._ready, signal.SIGINT)
 
     async def _ready(self) -> bool:
-        with suppress(FileNotFoundError):
-            return read_text(self._data / PID_FILE).split("\n")[STATUS_LINE] == ["ready   "]
-        return False
+        return is_ready(self._data)
 
     async def psql(self, failure: str, *arguments: str, directory: Path | None = None) -> None:
         settings = self._settings

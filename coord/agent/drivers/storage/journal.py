@@ -31,8 +31,7 @@ def finish(journal: Path, owner: Database) -> None:
     if journal.lstat().st_uid not in (0, os.geteuid()):
         raise StorageError(
             f"{journal} lists unfinished renames, but belongs to another user: review it, and make "
-            f"the agent's user its owner",
-            directory=journal.parent,
+            f"the agent's user its owner"
         )
     for phase in json.loads(journal.read_text()):
         changed = set()
@@ -42,8 +41,7 @@ def finish(journal: Path, owner: Database) -> None:
                 raise StorageError(
                     f"the replacement in {journal} cannot be finished, because {source} is "
                     f"missing: mount its disk. If it is lost, delete the journal and run "
-                    f"`coord-agent reinit`",
-                    directory=journal.parent,
+                    f"`coord-agent reinit`"
                 )
             files.make_directory(target.parent, owner)
             if operation == "link":

@@ -139,8 +139,7 @@ def linked_volumes(data: Path, layout: Layout) -> list[Volume]:
         if entry.is_symlink() and not entry.exists():
             raise StorageError(
                 f"{entry} links to {entry.readlink()}, which is missing: mount its disk, create "
-                f"the directory, or remove the link",
-                directory=data,
+                f"the directory, or remove the link"
             )
         if leads_elsewhere(entry):
             only = WAL_FILES if entry.name == "pg_wal" else ("*",)

@@ -63,8 +63,7 @@ class Replacement:
         if settings.data.is_symlink() and not settings.data.exists():
             raise StorageError(
                 f"{settings.data} links to {settings.data.readlink()}, which is missing: mount its "
-                f"disk, or create the directory",
-                directory=settings.data,
+                f"disk, or create the directory"
             )
         self.data = files.make_directory(settings.data.resolve(), settings)
         works = work_directories(self.data, layout)
@@ -125,8 +124,7 @@ class Replacement:
                 raise StorageError(
                     f"no space to replace the data: {path} needs {size >> 20} MiB of free space. "
                     f"Free some (see {self.work / REPLACED}), or give up this member's data with "
-                    f"`coord-agent reinit --discard`",
-                    directory=path,
+                    f"`coord-agent reinit --discard`"
                 )
 
     def full_disks(self) -> list[Path]:
@@ -137,7 +135,7 @@ class Replacement:
     def seal(self) -> None:
         new = self.work / NEW
         if not (new / self.layout.marker).exists():
-            raise StorageError(f"the copy in {new} has no {self.layout.marker}", directory=new)
+            raise StorageError(f"the copy in {new} has no {self.layout.marker}")
         files.remove(new / Flag.REINIT)
         self._sync(NEW)
         files.write(self.work / SEALED, "")
@@ -182,8 +180,7 @@ class Replacement:
         elif staged.is_symlink() and staged.resolve() != _at(volume, NEW):
             raise StorageError(
                 f"{volume.link} of the copy is in {staged.resolve()}: "
-                f"clone_command must write only into the directories that it is given",
-                directory=volume.path,
+                f"clone_command must write only into the directories that it is given"
             )
 
     # ---- changing the database in place ----
@@ -301,9 +298,7 @@ class Replacement:
         moved = set()
         for operation, source, target in (step for phase in phases for step in phase):
             if operation == "rename" and os.path.lexists(target) and target not in moved:
-                raise StorageError(
-                    f"{target} is in the way of the new data: move it away", directory=self.data
-                )
+                raise StorageError(f"{target} is in the way of the new data: move it away")
             moved.add(source)
         files.make_directory(self.work, self.settings)
         journal.run(self.work / JOURNAL, phases, self.settings)

@@ -72,8 +72,7 @@ class SetAside:
             raise StorageError(
                 f"{len(kept)} sets of replaced {kind} files may hold commits that no other member "
                 f"has, and keep_replaced allows no more. Raise it, or move away or delete one; the "
-                f"oldest is {', '.join(map(str, kept[0].paths))}",
-                directory=kept[0].record.parent,
+                f"oldest is {', '.join(map(str, kept[0].paths))}"
             )
 
     def prune(self, *, keep_newest: bool = True) -> None:

@@ -11,6 +11,7 @@ from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionDecision, PromotionStep
 from coord.agent.drivers.mysql import promotion
+from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
 
 RECEIVED = History.mariadb("0-1-9")
@@ -52,6 +53,7 @@ async def test_a_delayed_copy_that_is_refused_keeps_its_delay():
     context = Mock(control=AsyncMock(), tracker=AsyncMock(verified=True))
     context.control.read.return_value = state(1, replica=ReplicaStatus({"SQL_Delay": 3600}))
     context.tracker.promotion.return_value = PromotionDecision(PromotionStep.WAIT, "it is stale")
+    context.refuse = lambda reason: Context.refuse(context, reason)
     with pytest.raises(RetryLater, match="it is stale"):
         await promotion.catch_up(context, 2)
     context.control.end_delay.assert_not_awaited()

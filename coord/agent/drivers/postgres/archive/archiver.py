@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.postgres.server import PID_FILE, Server
+from coord.agent.drivers.postgres.server import Server, postmaster_pid
 from coord.errors import StorageError
 from coord.system.process import process_stat
 
@@ -32,19 +32,19 @@ def wake(server: Server) -> None:
 async def limit_shutdown(server: Server, *, failing: bool) -> None:
     """A shutdown waits until all WAL is archived, and the successor waits for the shutdown. This
     leaves to the successor what cannot be archived at once. Returns when the server has exited."""
-    postmaster = _postmaster(server)
+    postmaster = postmaster_pid(server.data)
     if failing:  # It would try the same file for some seconds.
         _signal(server, signal.SIGTERM)
     with suppress(StorageError):
-        while _postmaster(server) == postmaster != 0:
+        while postmaster_pid(server.data) == postmaster != 0:
             await asyncio.sleep(POLL_S)
             if (control := server.control()) and control.clean:
                 break
     await asyncio.sleep(FINISH_S)
-    if _postmaster(server) == postmaster:
+    if postmaster_pid(server.data) == postmaster:
         _signal(server, signal.SIGTERM)  # It finishes the current file.
         await asyncio.sleep(ABORT_S)
-    while _postmaster(server) == postmaster and _children(postmaster, ARCHIVER):
+    while postmaster_pid(server.data) == postmaster and _children(postmaster, ARCHIVER):
         if not _children(postmaster, WAL_SENDER):  # The standbys have all WAL.
             log.warning("archiving delays the shutdown; leaving it to the next primary")
             server.signal(signal.SIGQUIT)
@@ -53,16 +53,9 @@ async def limit_shutdown(server: Server, *, failing: bool) -> None:
 
 
 def _signal(server: Server, number: signal.Signals) -> None:
-    for pid in _children(_postmaster(server), ARCHIVER):
+    for pid in _children(postmaster_pid(server.data), ARCHIVER):
         with suppress(OSError):
             os.kill(pid, number)
-
-
-def _postmaster(server: Server) -> int:
-    try:
-        return int((server.data / PID_FILE).read_bytes().split()[0])
-    except (OSError, IndexError, ValueError):
-        return 0
 
 
 def _children(postmaster: int, title: re.Pattern[bytes]) -> list[int]:

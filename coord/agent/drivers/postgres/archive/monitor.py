@@ -75,8 +75,7 @@ class ArchiveMonitor(Monitor):
         except OSError as error:
             raise StorageError(
                 f"cannot keep track of unarchived WAL: {error}. Check the disk, its free space and "
-                f"permissions",
-                directory=self._server.data,
+                f"permissions"
             ) from None
 
     # ---- while the server is stopped ----
