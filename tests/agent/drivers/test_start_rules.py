@@ -145,6 +145,42 @@ def test_healthy_data_start_as_they_are():
         assert outcomes(mysql, f"!TERM COMPLETE {given}") == {"read_record start_standby"}
 
 
+def test_a_start_is_refused_only_for_its_reason():
+    require(postgres, "refuse_empty", "TERM EMPTY GROUP_HAS_DATA")
+    require(postgres, "wait_unchanged", "!STANDBY !MANAGED")
+    require(postgres, "wait_unchanged", "!ONLINE", "!SOURCE", "SOURCE_STALE")
+    require(postgres, "check_others", "TERM", "EMPTY ONLINE !GROUP_HAS_DATA")
+    require(postgres, "report_empty", "EMPTY ONLINE")
+    require(mysql, "refuse_empty", "TERM !COMPLETE GROUP_HAS_DATA")
+    require(mysql, "refuse_foreign", "TERM GROUP_HAS_DATA FOREIGN", "FOREIGN !REINIT")
+    require(mysql, "check_others", "TERM", "EMPTY ONLINE")
+    require(mysql, "wait_for_source", "!COMPLETE", "FOREIGN")
+
+
+def test_a_current_primary_starts_without_recovery():
+    intact = "TERM !SAME_TERM !EMPTY !FOREIGN !STANDBY !REWIND !HAD_PROBLEM"
+    for given in (
+        "GROUP_HAS_DATA UPGRADED",
+        "!GROUP_HAS_DATA NEWEST_TIMELINE",
+        "GROUP_HAS_DATA LAST_PRIMARY CLEAN CURRENT",
+    ):
+        assert outcomes(postgres, f"{intact} {given}") == {"read_record validate start_primary"}
+
+
+def test_a_copy_that_cannot_follow_is_repaired():
+    for given in ("REINIT SOURCE_NOW", "EMPTY SOURCE"):
+        assert all(" clone " in steps for steps in outcomes(postgres, f"!TERM {given}"))
+    own = "!TERM !REINIT !EMPTY ONLINE SOURCE !FOREIGN !FOREIGN_TO_SOURCE !OTHER_RESTORE"
+    for given in ("!STANDBY", "REWIND", "CLONE", "DIVERGED"):
+        found = outcomes(postgres, f"{own} !SOURCE_STALE {given}")
+        assert {steps.split()[-2] for steps in found} == {"follow", "rewind", "reclone"}
+    require(postgres, "mark_diverged", "STANDBY !REWIND !CLONE DIVERGED")
+    own = "!TERM GROUP_HAS_DATA SOURCE !REINIT !FOREIGN"
+    for given in ("!COMPLETE", "CANNOT_FOLLOW EXPENDABLE !FORCED"):
+        found = outcomes(mysql, f"{own} {given}")
+        assert found == {"read_record report_clone clone_expendable start_standby"}
+
+
 @both
 async def test_the_runner_reads_facts_and_runs_steps_in_the_planned_order(driver):
     async def play(facts):
