@@ -140,8 +140,7 @@ def test_only_a_lasting_failure_is_reported(hangs, cause):
 
 def test_with_a_slow_clock_a_grant_waits_until_a_pause_would_have_shown():
     tracker = primary(term=7)
-    tracker.clock_lag_ms = 160
-    tracker.roles(100, tracker.session, 1000, {0: 7, 1: 8})
+    tracker.roles(100, tracker.session, 1000, {0: 7, 1: 8}, clock_lag_ms=160)
     assert (tracker.is_primary(1, 100), tracker.wake_at()) == (False, 260)
     tracker.tick(260)
     assert tracker.is_primary(1, 260)

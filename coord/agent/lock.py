@@ -108,7 +108,7 @@ class LockedCommand:
             lambda: last_interruption(self._clock),
         )
         tracker = self._tracker = LeaseTracker()
-        tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
+        tracker.add_stop_margin(self._supervisor.stop_margin_ms)
         self._member = aio.Member(
             request.group,
             name,

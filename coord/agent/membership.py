@@ -174,7 +174,7 @@ class GroupMembership:
         else:
             reason = ""
         if reason != self._tracker.not_serving:
-            self._tracker.not_serving = reason
+            self._tracker.report_not_serving(reason)
             self.member.send_heartbeat()
 
     def connected(self) -> bool:
@@ -225,7 +225,7 @@ class GroupMembership:
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
         session = inherited.session if inherited else None
         tracker = self._tracker = HandoffTracker(self._on_session, session, until_ms)
-        tracker.failsafe.stop_margins.append(self._supervisor.stop_margin_ms)
+        tracker.add_stop_margin(self._supervisor.stop_margin_ms)
         self._failsafe.tracker = tracker
         if inherited and inherited.session.failsafe and inherited.failsafe is not None:
             self._failsafe.restore(inherited.failsafe, inherited.session.failsafe.view)

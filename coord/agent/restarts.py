@@ -67,7 +67,7 @@ class RestartFollower:
 
     def use_tracker(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
-        tracker.restart_status = self._status()
+        tracker.report_restart(self._status())
 
     def to_json(self) -> dict[str, Any] | None:
         own = self._own_notice()
@@ -109,7 +109,7 @@ class RestartFollower:
         if self._notice is not None:
             self._timer = asyncio.get_running_loop().call_later(POLL_S, self.report)
         if (status := self._status()) != self._tracker.restart_status:
-            self._tracker.restart_status = status
+            self._tracker.report_restart(status)
             self._send_heartbeat()
 
     def close(self) -> None:

@@ -2,7 +2,8 @@
 
 `LeaseTracker` does no I/O. Its runner passes in each event with the time (`now`, in ms on the
 member's monotonic clock, `Clock.member_ms`) and executes the returned actions in order. One
-tracker serves one member across all of its sessions.
+tracker serves one member across all of its sessions. Other modules may read its attributes, but
+change it only through methods.
 
 The rules:
 
@@ -50,7 +51,7 @@ from coord.client.transport.hedging import Lease
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
 from coord.core.restarts import RestartNotice, RestartStatus
-from coord.interfaces import MemberMs
+from coord.interfaces import MemberMs, NodeMs
 
 REMEMBERED_HEARTBEATS = 64
 """Unacknowledged heartbeats whose send times are kept. Three are sent per lease, and a hedge for
@@ -268,7 +269,7 @@ class LeaseTracker:
         """The step of a rolling restart, as last reported."""
         self.restart_status: RestartStatus | None = None
         """For each heartbeat. Only the agent sets it."""
-        self.wall_offset_ms: int | None = None
+        self._wall_offset_ms: int | None = None
         """How far the wall clock is ahead of the member's. It only aligns heartbeats."""
         self.awaits_start = False
         """Whether the member serves under a new term only from `started` on, or else at once."""
@@ -278,12 +279,8 @@ class LeaseTracker:
         """The member reports itself failed, which has the same effect."""
         self.is_lock = False
         """The nodes treat the session as one use of a lock, which serves from its grant."""
-        self.ran_out_at: MemberMs | None = None
-        """The end of a lease with which terms were lost. For diagnosis; its reader resets it."""
-        self.clock_lag_ms = 0
-        """A grant waits this long: it may have arrived during a pause that has yet to show."""
-        self.take_turn: Callable[[int, int, bool], bool] = lambda left_ms, lease_ms, primary: True
-        """Whether a heartbeat that is due may be sent. If not, `tick` is called when it may."""
+        self._ran_out_at: MemberMs | None = None
+        self._has_turn: Callable[[int, int, bool], bool] = lambda left_ms, lease_ms, primary: True
         self._promote_at: MemberMs | None = None
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
@@ -422,16 +419,56 @@ class LeaseTracker:
         if is_current and owns_all and now < latest.until_ms < sent.authority.until_ms:
             self._renewed = sent.authority
 
-    # Events.
+    # Settings and reports. They take effect with the next event.
+
+    def attach(
+        self,
+        node_ms: Callable[[], NodeMs],
+        take_turn: Callable[[int, int, bool], bool],
+        *,
+        awaits_start: bool,
+    ) -> None:
+        """Promises run on the clock `node_ms`. `take_turn` tells whether a heartbeat that is due
+        may be sent. If not, `tick` must be called when it may."""
+        self.failsafe.node_ms, self._has_turn, self.awaits_start = node_ms, take_turn, awaits_start
+
+    def set_timeouts(self, release_timeout_ms: int | None, factor: float) -> None:
+        """From the roles. Those of an older node have no release timeout."""
+        if release_timeout_ms is not None:
+            self.release_timeout_ms = release_timeout_ms
+        self.timeout_factor = max(1.0, factor)
+
+    def add_stop_margin(self, margin_ms: Callable[[], int]) -> Callable[[], None]:
+        """Some work is stopped this long before the lease ends. Returns what removes the margin."""
+        self.failsafe.stop_margins.append(margin_ms)
+        return lambda: self.failsafe.stop_margins.remove(margin_ms)
+
+    def report_failed(self, failed: bool) -> None:
+        self.failed = failed
+
+    def report_not_serving(self, why: str) -> None:
+        self.not_serving = why
+
+    def report_restart(self, status: RestartStatus) -> None:
+        self.restart_status = status
+
+    def take_expiry(self) -> MemberMs | None:
+        """The end of a lease with which terms were lost since the last call. For diagnosis."""
+        ended_ms, self._ran_out_at = self._ran_out_at, None
+        return ended_ms
 
     def set_overloaded(self, overloaded: bool, *, takes_turns: bool = False) -> None:
-        """Whether the node or this process cannot keep up. It takes effect with the next event. In
-        failsafe mode it has none, because promises would cost more than the heartbeats."""
+        """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
+        because promises would cost more than the heartbeats."""
         self._pace.overloaded = overloaded and self.failsafe.view is None and not self.is_lock
         self._pace.takes_turns = takes_turns
 
-    def tick(self, now: MemberMs) -> list[Action]:
+    # Events.
+
+    def tick(self, now: MemberMs, wall_ms: int | None = None) -> list[Action]:
         """Handles the passing of time. May be called at any time; must be called at `wake_at`."""
+        if wall_ms is not None:
+            self._wall_offset_ms = wall_ms - int(now)
         return self._expire(now) + self._due(now)
 
     def opened(
@@ -508,8 +545,10 @@ class LeaseTracker:
         failsafe: FailsafeView | None = None,
         paused: bool = False,
         restart: RestartNotice | None = None,
+        clock_lag_ms: int = 0,
     ) -> list[Action]:
-        """The coordinator listed all slots that the session owns (slot -> term) at log `index`."""
+        """The coordinator listed all slots that the session owns (slot -> term) at log `index`. A
+        grant waits for `clock_lag_ms`: it may have come during a pause that has yet to show."""
         actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
@@ -527,8 +566,8 @@ class LeaseTracker:
                 actions.append(LogWarning(text))
             elif not self._is_releasing(slot, term):
                 self._refused[slot] = term
-        if self._offered and self.clock_lag_ms and self._promote_at is None:
-            self._promote_at = now + self.clock_lag_ms
+        if self._offered and clock_lag_ms and self._promote_at is None:
+            self._promote_at = now + clock_lag_ms
         self._candidates = OrderedDict.fromkeys(self._offered | self._refused)
         lost = [
             slot
@@ -638,8 +677,11 @@ class LeaseTracker:
         self._is_regular = False
         return self.tick(now)
 
-    def listening(self, now: MemberMs, listener: FailsafeListener) -> list[Action]:
-        """The member's failsafe port is open."""
+    def listening(
+        self, now: MemberMs, listener: FailsafeListener, stopped_certificates: tuple[str, ...] = ()
+    ) -> list[Action]:
+        """The member's failsafe port is open. The certificates had stopped before that."""
+        self.failsafe.stopped_certificates = stopped_certificates
         self.failsafe.listening(listener)
         return self.tick(now)
 
@@ -669,7 +711,7 @@ class LeaseTracker:
         if self._renewed is not None and (latest := self.latest_authority()) is not self.authority:
             self.authority, self._deadline, self._warned = latest, latest.until_ms, False
         if self.authority.terms and now >= self.authority.until_ms:
-            self.ran_out_at = self.authority.until_ms
+            self._ran_out_at = self.authority.until_ms
             why = "the lease ran out: no heartbeat was acknowledged in time"
             if detail := self.failsafe.why_not_extended(self._lease_facts()):
                 why = f"{why}, and {detail}"
@@ -691,24 +733,21 @@ class LeaseTracker:
         elif self._offered or self.stopping:
             wait_ms = 0  # Starting and stopping need most of a lease.
         elif self._terms:
-            usable_ms = self.lease_ms - self._stop_margin_ms()
+            usable_ms = self.lease_ms - self.failsafe.stop_margin_ms()
             wait_ms = self._pace.primary_interval_ms(self.session or b"", usable_ms)
         else:
             wait_ms = self.lease_ms * (3 if self._pace.takes_turns else 4) // 6
-        if self.wall_offset_ms is not None:
-            wait_ms = overload_wait_ms(int(since) + self.wall_offset_ms, wait_ms, self.lease_ms)
+        if self._wall_offset_ms is not None:
+            wait_ms = overload_wait_ms(int(since) + self._wall_offset_ms, wait_ms, self.lease_ms)
         return max(self._heartbeat_at, self._pace.rests_until, since + wait_ms)
-
-    def _stop_margin_ms(self) -> int:
-        return max((margin() for margin in self.failsafe.stop_margins), default=0)
 
     def _take_turn(self, now: MemberMs) -> bool:
         if self.failsafe.view is not None or self.is_lock:
             return True
-        margin_ms = self._stop_margin_ms() if self._terms else 0
+        margin_ms = self.failsafe.stop_margin_ms() if self._terms else 0
         left_ms = (self._deadline or self._opened_at + self.lease_ms) - now - margin_ms
         works = bool(self._terms or self._offered or self.stopping) and left_ms > 0
-        return self.take_turn(left_ms, self.lease_ms - margin_ms, works)
+        return self._has_turn(left_ms, self.lease_ms - margin_ms, works)
 
     def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
@@ -836,8 +875,8 @@ class LeaseTracker:
         if hedge and not self._pace.overloaded:
             return actions
         self._last_heartbeat_at, wait_ms = now, self.heartbeat_ms
-        if self.wall_offset_ms is not None:
-            wait_ms = heartbeat_wait_ms(int(now) + self.wall_offset_ms, wait_ms)
+        if self._wall_offset_ms is not None:
+            wait_ms = heartbeat_wait_ms(int(now) + self._wall_offset_ms, wait_ms)
         self._heartbeat_at, self._is_regular = now + wait_ms, True
         # Only the next Roles message confirms a Released, so resend it until then.
         if self._repeat_at is not None and now >= self._repeat_at:
@@ -908,7 +947,6 @@ class LeaseTracker:
                 actions.append(SendClose(self.session))
         elif self._reopen is not None:
             actions.append(Reopen(self._reopen))
-
             self._reopen = None
         return actions
 

@@ -32,7 +32,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
             await eventually(lambda: agent.status()["role"] == "primary")
             before, runner = agent.status(), agent._membership.member._runner
             # As a node of the previous release does in a switchover.
-            tracker, owned = runner._tracker, {0: before["term"], 1: 99}
+            tracker, owned = runner.tracker, {0: before["term"], 1: 99}
             runner._run_actions(tracker.roles(clock.member_ms(), tracker.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
             await eventually(lambda: 1 in tracker._releases)

@@ -26,9 +26,9 @@ def test_members_on_hosts_with_different_uptimes_send_together():
     due_by_wall_ms = set()
     for uptime_ms, wall_ms in ((5, 7_010), (123_456, 7_042), (99, 7_097)):
         tracker = LeaseTracker()
-        tracker.wall_offset_ms = wall_ms - uptime_ms
+        tracker.tick(uptime_ms, wall_ms)
         tracker.opened(uptime_ms, b"s", lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
         due_ms = tracker.wake_at()
         assert [type(action) for action in tracker.tick(due_ms)] == [SendHeartbeat]
-        due_by_wall_ms.add(due_ms + tracker.wall_offset_ms)
+        due_by_wall_ms.add(due_ms + wall_ms - uptime_ms)
     assert due_by_wall_ms == {8_000}

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 def run(lease_ms, round_trip_ms, margin_ms):
     """Returns whether the link passed its test, and whether the work outlasted an outage."""
     tracker, answers, order, reports = LeaseTracker(), [], count(), []
-    tracker.failsafe.stop_margins.append(lambda: margin_ms)
+    tracker.add_stop_margin(lambda: margin_ms)
     now, outage_ms = 0, 4 * lease_ms
 
     def handle(actions):

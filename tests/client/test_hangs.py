@@ -112,7 +112,8 @@ async def test_work_gets_time_to_signal_after_the_whole_process_was_held_up():
 async def test_work_goes_on_while_the_group_is_paused(caplog, monkeypatch):
     async with running(lambda grant: wait_for_ever()) as member:
         with monkeypatch.context() as paused:
-            paused.setattr(type(member._runner), "paused", True)
+            always = property(lambda _: True, lambda *_: None)
+            paused.setattr(type(member._runner.tracker), "paused", always, raising=False)
             await member.promote()
             await eventually(lambda: "while the group is paused" in caplog.text)
             assert member.is_primary()

@@ -51,7 +51,7 @@ def test_a_member_that_loses_its_lease_all_the_same_is_silent_until_its_session_
 @pytest.mark.parametrize(("margin", "delay"), [(0, 600), (0, 1400), (750, 500), (750, 1000)])
 def test_answers_that_are_late_but_steady_cost_no_primary_its_work(margin, delay):
     tracker, session = LeaseTracker(), b"\xff"
-    tracker.failsafe.stop_margins.append(lambda: margin)
+    tracker.add_stop_margin(lambda: margin)
     opened = tracker.opened(0, session, lease_ms=3000, heartbeat_ms=1000, drift_ppm=10_000)
     tracker.acked(0, session, sequence(opened))
     tracker.set_overloaded(True)

@@ -23,11 +23,14 @@ class Member:
         now, tracker = self.world.now, self.tracker
         opened = tracker.opened(now, S1, lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
         tracker.acked(now, S1, sequence(opened))
-        tracker.wall_offset_ms = 0
-        tracker.take_turn = lambda left, lease, primary: self.world.queue.take_turn(
-            self.sender, self.node, left / 1000, lease / 1000, primary=primary
-        )
+        tracker.tick(now, wall_ms=now)
+        tracker.attach(lambda: 0, self.take_turn, awaits_start=False)
         self.run(tracker.roles(now, S1, 1, {0: 1}))
+
+    def take_turn(self, left_ms, lease_ms, primary):
+        return self.world.queue.take_turn(
+            self.sender, self.node, left_ms / 1000, lease_ms / 1000, primary=primary
+        )
 
     def tick(self):
         self.tracker.set_overloaded(self.world.overloaded, takes_turns=True)

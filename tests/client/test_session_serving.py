@@ -40,10 +40,10 @@ def test_a_term_is_taken_at_once_when_the_work_has_started_and_not_before():
 
 def test_a_term_is_held_back_while_the_member_cannot_serve():
     tracker = standby()
-    tracker.not_serving = "starting"
+    tracker.report_not_serving("starting")
     assert tracker.roles(0, S1, 10, {0: 7}) == [Promote(0, 7)]
     assert taken(tracker.tick(1000)) == [()]
-    tracker.not_serving = ""
+    tracker.report_not_serving("")
     assert taken(tracker.tick(1001)) == [((0, 7),)]
 
 

@@ -40,7 +40,7 @@ EVENTS = {
 def test_every_event_ends_an_expired_term_first_and_then_does_what_is_due(event):
     tracker = primary()
     demote, heartbeat = EVENTS[event](tracker, 2970)
-    assert tracker.ran_out_at == 2970
+    assert [tracker.take_expiry(), tracker.take_expiry()] == [2970, None]
     assert demote == Demote(0, 7, "the lease ran out: no heartbeat was acknowledged in time")
     assert heartbeat == SendHeartbeat(S1, 3, (), False)
     assert tracker.stopped(2971, 0, 7) == [SendReleased(S1, 0, 7, False)]
@@ -64,7 +64,7 @@ def test_a_demotion_states_its_cause(event, why):
     demote, *_ = event(tracker, 1501)
     assert (tracker.is_primary(0, 1501), list(tracker.stopping)) == (False, [0])
     assert (demote.term, why in demote.why) == (7, True)
-    assert tracker.ran_out_at is None
+    assert tracker.take_expiry() is None
 
 
 def test_an_unanswered_primary_warns_and_stops_on_time():

@@ -108,7 +108,7 @@ async def test_only_the_groups_successors_can_ask_or_promise(tmp_path):
         assert await ask(plain) == "UNAVAILABLE"
 
         # Another group's member that has taken over b's address.
-        peer = next(one for one in a._runner._tracker.failsafe.view.peers if one.member == "b")
+        peer = next(one for one in a._runner.tracker.failsafe.view.peers if one.member == "b")
         moved = replace(peer, listener=replace(peer.listener, address=foreign.address))
         with pytest.raises(Unavailable, match=r"(?i)handshake"):
             await a._runner._failsafe._links.ask(moved, request, 10_000)
@@ -181,7 +181,7 @@ async def test_the_mode_is_turned_on_and_off_while_a_member_waits_for_its_port(t
             assert first.address == options["failsafe_address"]
 
             await set_limit(cluster, 0)
-            await eventually(lambda: member._runner._tracker.failsafe.view is None)
+            await eventually(lambda: member._runner.tracker.failsafe.view is None)
             await set_limit(cluster, 60)
             (second,) = (await until_ready(cluster, 1)).successors
             assert (second.incarnation, member.term()) == (first.incarnation, term)

@@ -44,7 +44,6 @@ class FailsafeRunner:
         self._group, self._member = group, member
         self._addresses = addresses
         self._tracker = tracker
-        tracker.failsafe.node_ms = pool.clock.node_ms
         self._pool = pool
         self._run_actions = run_actions
         self._links: FailsafeLinks | None = None
@@ -164,7 +163,7 @@ class FailsafeRunner:
                 await asyncio.sleep(REOPEN_S)
             log.info("%s/%s: failsafe port: %s", self._group, self._member, listener.address)
             if isinstance(tracker, HandoffTracker):
-                tracker.endpoint = endpoint
+                tracker.keep_endpoint(endpoint)
             assert links.incarnation is not None
             await self._follow_earlier(listener, links.incarnation)
         finally:
@@ -196,11 +195,12 @@ class FailsafeRunner:
         tracker, view = self._tracker, self._tracker.failsafe.view
         stops = view.stopped_certificates if view else ()
         own = [one for one in self._registration.stopped_certificates if one not in stops]
-        tracker.failsafe.stopped_certificates = (*own, *stops)[-STOPPED_KEPT:]
+        stopped = (*own, *stops)[-STOPPED_KEPT:]
         if isinstance(tracker, HandoffTracker) and tracker.endpoint:
-            tracker.endpoint = replace(tracker.endpoint, random_incarnation=incarnation.random_name)
+            name = incarnation.random_name
+            tracker.keep_endpoint(replace(tracker.endpoint, random_incarnation=name))
         listener = replace(listener, incarnation=incarnation.name)
-        self._run_actions(tracker.listening(self._now(), listener))
+        self._run_actions(tracker.listening(self._now(), listener, stopped))
 
     async def _ask(self, links: FailsafeLinks, action: AskPromise) -> None:
         peer = action.peer

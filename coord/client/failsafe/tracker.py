@@ -229,6 +229,9 @@ class FailsafeTracker:
         """Whether the view was sent to this session."""
         return self._view_session == session
 
+    def stop_margin_ms(self) -> int:
+        return max((margin() for margin in self.stop_margins), default=0)
+
     def promised_term(self) -> int | None:
         """The term of the primary that has this member's promise now."""
         return self._promised_term if self.node_ms() < self._promised_until_ms else None
@@ -320,7 +323,7 @@ class FailsafeTracker:
     ) -> list[AskPromise]:
         """Rule 1. While acknowledgements arrive in time, the rounds only test the links."""
         assert lease.deadline_ms is not None
-        margin_ms = max((margin() for margin in self.stop_margins), default=0)
+        margin_ms = self.stop_margin_ms()
         lead_ms = max(lease.lease_ms // 2, margin_ms + lease.lease_ms // 4)
         late_ms = lease.deadline_ms - lead_ms
         late = now >= late_ms

@@ -114,6 +114,10 @@ class HandoffTracker(LeaseTracker):
         promotions: list[Action] = [Promote(slot, term) for slot, term in handoff.terms]
         return promotions + self._due(now)
 
+    def keep_endpoint(self, endpoint: Endpoint) -> None:
+        """It is published with the next event."""
+        self.endpoint = endpoint
+
     def drop_endpoint(self) -> None:
         """No later process gets the key of the failsafe port."""
         self.endpoint = None

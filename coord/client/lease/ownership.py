@@ -1,7 +1,6 @@
 """Answers "is this member primary?" from any thread, without blocking."""
 
 import os
-from collections.abc import Callable
 
 from coord.client.session import Authority, LeaseTracker
 from coord.interfaces import Clock
@@ -27,11 +26,6 @@ class Ownership:
         return self._tracker.lease_ms
 
     @property
-    def stop_margins(self) -> list[Callable[[], int]]:
-        """See `FailsafeTracker.stop_margins`."""
-        return self._tracker.failsafe.stop_margins
-
-    @property
     def inherited(self) -> bool:
         """True in a forked child."""
         return os.getpid() != self._pid
@@ -44,7 +38,7 @@ class Ownership:
     def may_start(self, slot: int, term: int) -> bool:
         """As `term`, with a new reading of the host clock. A grant that arrived during a pause of
         the machine is handled as soon as it resumes, before the next reading is due. If the
-        device is slow, `LeaseTracker.clock_lag_ms` has delayed the grant instead."""
+        device is slow, `LeaseTracker.roles` has delayed the grant instead."""
         pauses: PauseMeter | None = getattr(self._clock, "pauses", None)
         # Thousands of slots that are granted together share one reading.
         if pauses is not None and self._tracker.authority is not self._checked:

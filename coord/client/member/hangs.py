@@ -64,16 +64,16 @@ class _HangTimer:
             self._give_up(silent_ms)
 
     def _give_up(self, silent_ms: int) -> None:
-        runner, grant = self._runner, self._grant
+        runner, grant, paused = self._runner, self._grant, self._runner.tracker.paused
         reason = f"the work hung: no call of still_working() within {self._timeout_ms} ms"
-        if not runner.paused or not self._logged:
+        if not paused or not self._logged:
             log.error(
                 "%s has not called still_working() for %d ms%s. %s",
                 *(self._call.name, silent_ms),
-                ", but goes on while the group is paused" if runner.paused else "",
+                ", but goes on while the group is paused" if paused else "",
                 locate(self._call),
             )
-        if runner.paused:  # No other member would take over.
+        if paused:  # No other member would take over.
             self._logged = True
             self._check_after(min(self._timeout_ms, PAUSED_CHECK_MS))
         else:

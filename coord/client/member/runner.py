@@ -12,8 +12,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import assert_never
 
-from google.protobuf.duration_pb2 import Duration
-
 from coord.api.v1 import member_pb2
 from coord.client.callbacks import exiting
 from coord.client.callbacks.overdue import OverdueCheck
@@ -78,29 +76,28 @@ class SessionRunner:
         on_promote: Callback | None,
         on_demote: Callback | None,
         on_at_risk: Callback | None,
-        tracker: LeaseTracker | None = None,
-        end_stuck_callbacks: bool = True,
-        track_work: bool = True,
-        failsafe: Addresses | None = None,
+        tracker: LeaseTracker,
+        end_stuck_callbacks: bool,
+        track_work: bool,
+        failsafe: Addresses,
     ) -> None:
         self._open_request = open_request
         self._name = f"{open_request.group}/{open_request.member}"
         self._registration = registration
         self._pool = pool
-        self._tracker = tracker or LeaseTracker()
-        self.ownership = Ownership(self._tracker, pool.clock)
+        self.tracker = tracker
+        self.ownership = Ownership(tracker, pool.clock)
         self.changes = ChangeSignal()
         """Notified when the session, the lease or the state of a slot may have changed."""
         # The agent's guardian ends work that does not stop.
         under_agent = isinstance(tracker, HandoffTracker)
         self._end_stuck = end_stuck_callbacks and not under_agent
-        self._tracker.awaits_start = on_promote is not None
-        self.serving = ServingReporter(self._tracker, pool.clock, self._run_actions)
+        self.serving = ServingReporter(tracker, pool.clock, self._run_actions)
         group, member = open_request.group, open_request.member
         self._stalls = StallMonitor(
             group,
             member,
-            self._tracker,
+            tracker,
             pool.clock,
             nodes_failing=lambda: self._streams.nodes_failing,
             under_agent=under_agent,
@@ -132,38 +129,33 @@ class SessionRunner:
             on_message=self._on_response,
             on_connected=self._resend,
             on_error=lambda error: self._joiner.handle_error(error),
-            on_hedge=lambda: self._run_actions(self._tracker.hedge(self._now())),
-            lease=self._tracker.lease,
-            on_turn=lambda: self._run_actions(self._tracker.tick(self._now())),
+            on_hedge=lambda: self._run_actions(tracker.hedge(self._now())),
+            lease=tracker.lease,
+            on_turn=lambda: self._run_actions(tracker.tick(self._now())),
         )
-        self._tracker.take_turn = self._streams.take_turn
-        self.monitor = ConnectionMonitor(self._name, self._tracker, pool, lambda: self.leaving)
+        awaits_start = on_promote is not None
+        tracker.attach(pool.clock.node_ms, self._streams.take_turn, awaits_start=awaits_start)
+        self.monitor = ConnectionMonitor(self._name, tracker, pool, lambda: self.leaving)
         self._background: list[asyncio.Task[None]] = []
         self._joiner: Joiner = Joiner(
-            open_request.group,
-            open_request.member,
+            group,
+            member,
             registration,
             pool,
             self._streams,
             self.changes,
             self.monitor,
-            has_session=lambda: self._tracker.session is not None,
+            has_session=lambda: tracker.session is not None,
             leaving=lambda: self.leaving,
         )
         self.slots = SlotCount(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
-        withdrawal = Withdrawal(self._tracker, pool, self.changes, lambda: self._streams.endpoint)
+        withdrawal = Withdrawal(tracker, pool, self.changes, lambda: self._streams.endpoint)
         self.handover = Handover(
-            self._tracker, pool.clock, self.changes, self._streams.send, withdrawal
+            tracker, pool.clock, self.changes, self._streams.send, withdrawal
         )
         self._failsafe = FailsafeRunner(
-            open_request.group,
-            open_request.member,
-            failsafe or Addresses(),
-            self._tracker,
-            registration,
-            pool,
-            self._run_actions,
+            group, member, failsafe, tracker, registration, pool, self._run_actions
         )
         self._report = member_pb2.Beat()
         self.diagnostics = DiagnosticsSender()
@@ -191,7 +183,7 @@ class SessionRunner:
         self._lateness = lateness_meter(pool.clock)
         self._keeper = LeaseKeeper(
             self._name,
-            self._tracker,
+            tracker,
             pool,
             endpoint=lambda: self._streams.endpoint,
             status=self._status_while_blocked,
@@ -219,16 +211,12 @@ class SessionRunner:
 
     @property
     def release_timeout_ms(self) -> int:
-        return self._tracker.release_timeout_ms
-
-    @property
-    def paused(self) -> bool:
-        return bool(self._tracker.paused)
+        return self.tracker.release_timeout_ms
 
     def set_report(self, report: member_pb2.Beat) -> None:
         """Sets the health, detail and progress that each heartbeat carries."""
         self._report = report
-        self._tracker.failed = report.health == HEALTH["failed"]
+        self.tracker.report_failed(report.health == HEALTH["failed"])
 
     # Lifecycle.
 
@@ -238,11 +226,11 @@ class SessionRunner:
         await self._pool.load_credentials(timeout_ms)
         if self.leaving:
             raise closed_error(self._name)
-        if isinstance(self._tracker, HandoffTracker):
-            self._run_actions(self._tracker.resume(self._now()))
+        if isinstance(self.tracker, HandoffTracker):
+            self._run_actions(self.tracker.resume(self._now()))
             self._failsafe.follow_roles()
         # The agent repeats refused joins itself.
-        under_agent = isinstance(self._tracker, HandoffTracker)
+        under_agent = isinstance(self.tracker, HandoffTracker)
         await self._joiner.join(timeout_ms, await_predecessor=not under_agent)
 
     async def open_in_background(self, timeout_ms: int, *, read_credentials: bool) -> None:
@@ -261,7 +249,7 @@ class SessionRunner:
         """Stops the work, closes the session, and waits briefly for the confirmation."""
         self.leaving = True
         self.changes.notify()
-        self._run_actions(self._tracker.leave(self._now()))
+        self._run_actions(self.tracker.leave(self._now()))
         if not await self._wait_until_stopped():
             log.error("work did not stop in time; its slots move when the lease ends")
             return
@@ -279,13 +267,13 @@ class SessionRunner:
         the watchdog is going to end the process: the caller must not go on as if the work had
         stopped."""
         since = self._now()
-        while self._tracker.stopping:
+        while self.tracker.stopping:
             left_ms = since + self.release_timeout_ms - self._now()
             if left_ms <= 0 and not self._end_stuck:
                 return False
             # At most a second at a time, because the group's timeout may change.
             await self.changes.until(
-                lambda: not self._tracker.stopping, None if self._end_stuck else min(left_ms, 1000)
+                lambda: not self.tracker.stopping, None if self._end_stuck else min(left_ms, 1000)
             )
         return True
 
@@ -323,9 +311,9 @@ class SessionRunner:
                 if self.callbacks.caller is None:
                     await self.handover.before_step_down(slot)
             finally:
-                self._run_actions(self._tracker.step_down(self._now(), slot))
+                self._run_actions(self.tracker.step_down(self._now(), slot))
         if self.callbacks.caller is None:
-            await self.changes.until(lambda: slot not in self._tracker.stopping or self.closed)
+            await self.changes.until(lambda: slot not in self.tracker.stopping or self.closed)
         else:
             await asyncio.sleep(0)  # The demotion may wait for the caller, and cancels it here.
 
@@ -334,7 +322,7 @@ class SessionRunner:
         if self.closed or self.ownership.term(slot) is None:
             return
         self._back_off(slot, reason, unhealthy=unhealthy)
-        self._run_actions(self._tracker.step_down(self._now(), slot))
+        self._run_actions(self.tracker.step_down(self._now(), slot))
         self.expedite_heartbeat()
 
     def report_loss(self, slot: int, term: int, reason: str) -> None:
@@ -343,8 +331,7 @@ class SessionRunner:
 
     def _explain_lost_lease(self, slot: int, term: int) -> None:
         """All slots are lost together, so only the first demotion leads to a report."""
-        ended_ms, self._tracker.ran_out_at = self._tracker.ran_out_at, None
-        if ended_ms is None:
+        if (ended_ms := self.tracker.take_expiry()) is None:
             return
         many = self._streams.takes_turns and self._streams.overloaded
         stall = self._stalls.lease_ran_out(ended_ms, one_of_many=many)
@@ -358,7 +345,7 @@ class SessionRunner:
             "%s: %s; slot %d is not accepted again for %d ms",
             *(self._name, reason, slot, wait_ms),
         )
-        self._tracker.defer(slot)
+        self.tracker.defer(slot)
         if self._backoff_timer is not None:
             self._backoff_timer.cancel()
         # One more ms, because the clock's readings are rounded down.
@@ -366,7 +353,7 @@ class SessionRunner:
         self._backoff_timer = loop.call_later((wait_ms + 1) / 1000, self._end_backoff)
 
     def _end_backoff(self) -> None:
-        self._run_actions(self._tracker.end_deferrals(self._now()))
+        self._run_actions(self.tracker.end_deferrals(self._now()))
         self.expedite_heartbeat()
 
     def simulate_partition(self, for_ms: int) -> None:
@@ -374,16 +361,16 @@ class SessionRunner:
         self._failsafe.partition_until_ms = self._now() + for_ms
 
     def in_failsafe(self) -> bool:
-        return not self.ownership.inherited and self._tracker.in_failsafe(self._now())
+        return not self.ownership.inherited and self.tracker.in_failsafe(self._now())
 
     def expedite_heartbeat(self) -> None:
-        self._run_actions(self._tracker.expedite_heartbeat(self._now()))
+        self._run_actions(self.tracker.expedite_heartbeat(self._now()))
 
     # Without the event loop.
 
     def session_to_close(self) -> tuple[bytes, BlockingCaller] | None:
         """See `exiting.SessionOwner`. A session that the nodes refuse to renew keeps its slots."""
-        session = self._tracker.session or self._promoted_session
+        session = self.tracker.session or self._promoted_session
         if not session or self.closed or self.ownership.inherited or not self.ownership.left_ms():
             return None
         return session, self._pool.blocking_caller(self._streams.endpoint)
@@ -422,7 +409,7 @@ class SessionRunner:
         if self._releases.queued:
             self._releases.schedule(owned=self._owned())
         self._schedule_tick()
-        if self._tracker.failsafe.view is not None:
+        if self.tracker.failsafe.view is not None:
             self._follow_extension()
         while self._pending_logs:
             level, message, args = self._pending_logs.popleft()
@@ -431,7 +418,7 @@ class SessionRunner:
 
     def _follow_extension(self) -> None:
         """Promises extend the lease without any message from the coordinator."""
-        extended_ms = self._tracker.failsafe.extended_ms
+        extended_ms = self.tracker.failsafe.extended_ms
         if extended_ms != self._extended_ms:
             self._extended_ms = extended_ms
             self.changes.notify()
@@ -446,7 +433,7 @@ class SessionRunner:
             case Promote(slot, term):
                 # The process may have been paused since the tracker decided this.
                 if self.ownership.may_start(slot, term):
-                    self._promoted_session = self._tracker.session or b""
+                    self._promoted_session = self.tracker.session or b""
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     if self._stalls.shares_loop and self._pool.makes_calls:
@@ -504,13 +491,13 @@ class SessionRunner:
         message.detail = self.serving.qualify(message.detail)
         self.diagnostics.set_warning(self._pauses.check_clock())
         self.diagnostics.add_to(message)
-        if (status := encode_status(self._tracker.restart_status)) is not None:
+        if (status := encode_status(self.tracker.restart_status)) is not None:
             message.restart.CopyFrom(member_pb2.RestartStatus(**status))
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
 
     def _schedule_tick(self) -> None:
-        at = self._tracker.wake_at()
+        at = self.tracker.wake_at()
         if self._tick_timer is not None:
             if self._tick_timer.at_ms == at:
                 return
@@ -520,21 +507,20 @@ class SessionRunner:
     def _tick(self) -> None:
         self._tick_timer, now = None, self._now()
         self._lateness.ran_ms = now
-        self._tracker.wall_offset_ms = self._pool.clock.wall_ms() - int(now)
         self._follow_load()
-        self._run_actions(self._tracker.tick(now))
+        self._run_actions(self.tracker.tick(now, self._pool.clock.wall_ms()))
 
     def _follow_load(self) -> None:
         streams = self._streams
-        self._tracker.set_overloaded(streams.overloaded, takes_turns=streams.takes_turns)
+        self.tracker.set_overloaded(streams.overloaded, takes_turns=streams.takes_turns)
 
     def _ready(self, grant: Grant) -> None:
         self.changes.notify()
         self.serving.started(grant.slot, grant.term)
 
     def _stopped(self, grant: Grant) -> None:
-        self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))
-        if not self._owned() and not self._tracker.stopping:
+        self._run_actions(self.tracker.stopped(self._now(), grant.slot, grant.term))
+        if not self._owned() and not self.tracker.stopping:
             self._keeper.stop()
         self.changes.notify()
 
@@ -545,12 +531,7 @@ class SessionRunner:
     # Messages from the coordinator.
 
     def _on_response(self, response: member_pb2.SessionResponse) -> None:
-        self._handle_response(response)
-        if self.on_update is not None:
-            self.callbacks.notify("the update callback", self.on_update)
-
-    def _handle_response(self, response: member_pb2.SessionResponse) -> None:
-        now, tracker = self._now(), self._tracker
+        now, tracker = self._now(), self.tracker
         self._lateness.ran_ms = now
         match response.WhichOneof("kind"):
             case "acks":
@@ -567,37 +548,7 @@ class SessionRunner:
                 self.changes.notify()
                 self._stalls.renewed()
             case "roles":
-                roles = response.roles
-                if roles.HasField("release_timeout") and roles.session_id == tracker.session:
-                    tracker.release_timeout_ms = _ms(roles.release_timeout)
-                if roles.session_id == tracker.session:
-                    tracker.timeout_factor = max(1.0, roles.timeout_factor)
-                    self.slots.follow_roles(roles)
-                    self.handover.follow_roles(roles)
-                    self.serving.start_is_limited = roles.HasField("serve_timeout")
-                owned = {entry.slot: entry.term for entry in roles.owned}
-                view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
-                tracker.clock_lag_ms = self._pauses.lag_ms()
-                actions = tracker.roles(
-                    now,
-                    roles.session_id,
-                    roles.index,
-                    owned,
-                    view,
-                    roles.paused,
-                    decode_notice(roles),
-                )
-                if not self.closed:
-                    self._failsafe.follow_roles()
-                self._run_actions(actions)
-                self._registration.save_receipt()
-                self.listed_slots = len(roles.slots)
-                self.owners = {
-                    slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
-                    for slot in roles.slots
-                    if slot.owner
-                }
-                self.changes.notify()
+                self._handle_roles(now, response.roles)
             case "release_requested":
                 self._handle_release_request(response.release_requested)
             case "opened":
@@ -618,20 +569,45 @@ class SessionRunner:
                         "the drill handler",
                         self.perform_drill,
                         drill_request.kind,
-                        _ms(drill_request.duration),
+                        drill_request.duration.ToMilliseconds(),
                         drill_request.drill_id,
                     )
+        if self.on_update is not None:
+            self.callbacks.notify("the update callback", self.on_update)
+
+    def _handle_roles(self, now: MemberMs, roles: member_pb2.Roles) -> None:
+        if roles.session_id == self.tracker.session:
+            has_timeout = roles.HasField("release_timeout")
+            timeout_ms = roles.release_timeout.ToMilliseconds() if has_timeout else None
+            self.tracker.set_timeouts(timeout_ms, roles.timeout_factor)
+            self.slots.follow_roles(roles)
+            self.handover.follow_roles(roles)
+            self.serving.start_is_limited = roles.HasField("serve_timeout")
+        owned = {entry.slot: entry.term for entry in roles.owned}
+        view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
+        restart, lag_ms = decode_notice(roles), self._pauses.lag_ms()
+        actions = self.tracker.roles(
+            now, roles.session_id, roles.index, owned, view, roles.paused, restart, lag_ms
+        )
+        if not self.closed:
+            self._failsafe.follow_roles()
+        self._run_actions(actions)
+        self._registration.save_receipt()
+        self.listed_slots = len(roles.slots)
+        self.owners = {
+            slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
+            for slot in roles.slots
+            if slot.owner
+        }
+        self.changes.notify()
 
     def _handle_release_request(self, request: member_pb2.ReleaseRequested) -> None:
-        slot, term, timeout_ms = (
-            request.slot_term.slot,
-            request.slot_term.term,
-            _ms(request.timeout),
-        )
+        slot, term = request.slot_term.slot, request.slot_term.term
+        timeout_ms = request.timeout.ToMilliseconds()
 
         def release() -> None:
             self._run_actions(
-                self._tracker.release_requested(
+                self.tracker.release_requested(
                     self._now(), request.session_id, slot, term, timeout_ms, request.reason
                 )
             )
@@ -639,17 +615,17 @@ class SessionRunner:
         self.handover.handle_request(slot, term, release)
 
     def _handle_opened(self, opened: member_pb2.Opened) -> None:
-        if self._tracker.has_ended(opened.session_id):
+        if self.tracker.has_ended(opened.session_id):
             return  # A repeat from another stream. It does not answer the pending request.
         self._joiner.handle_opened(opened)
         if opened.reports_serving:
             self._reporting_session = opened.session_id
         self._run_actions(
-            self._tracker.opened(
+            self.tracker.opened(
                 self._now(),
                 opened.session_id,
-                lease_ms=_ms(opened.lease),
-                heartbeat_ms=_ms(opened.heartbeat),
+                lease_ms=opened.lease.ToMilliseconds(),
+                heartbeat_ms=opened.heartbeat.ToMilliseconds(),
                 drift_ppm=opened.max_clock_drift_ppm,
                 is_lock=opened.lock,
                 requested_ms=self._joiner.requested_ms,
@@ -662,8 +638,8 @@ class SessionRunner:
         self._joiner.send_pending_open()
         self._releases.send_pending_close()
         self.diagnostics.send_again()
-        if self._tracker.session is not None:
-            self._run_actions(self._tracker.stream_lost(self._now()))
+        if self.tracker.session is not None:
+            self._run_actions(self.tracker.stream_lost(self._now()))
 
     # Helpers.
 
@@ -671,14 +647,10 @@ class SessionRunner:
         return self._pool.clock.member_ms()
 
     def _owned(self) -> int:
-        return len(self._tracker.authority.terms)
+        return len(self.tracker.authority.terms)
 
     def _grant(self, slot: int, term: int, why: str = "") -> Grant:
         return Grant(self._open_request.group, slot, term, why)
 
     def _describe(self, slot: int, term: int) -> str:
         return f"{self._name} slot {slot} term {term}"
-
-
-def _ms(duration: Duration) -> int:
-    return duration.seconds * 1000 + duration.nanos // 1_000_000

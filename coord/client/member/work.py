@@ -65,13 +65,12 @@ class WorkRunner:
         )
 
     async def run(self) -> None:
-        margins = self._runner.ownership.stop_margins
-        margins.append(self._stop_margin_ms)
+        remove_margin = self._runner.tracker.add_stop_margin(self._stop_margin_ms)
         try:
             with self._runner.serving.work_follows(self._slot):
                 await self._run()
         finally:
-            margins.remove(self._stop_margin_ms)
+            remove_margin()
 
     async def _run(self) -> None:
         runner = self._runner
