@@ -145,7 +145,8 @@ class GroupMembership:
                 await self._informed.wait()
 
     async def drain_routers(self) -> None:
-        await self.member._drain_routers()
+        """The first step of leaving, before the program is stopped."""
+        await self.member._require_runner().handover.before_leaving()
 
     async def leave(self) -> None:
         await self.member.__aexit__(None, None, None)

@@ -522,10 +522,6 @@ class Member(MemberAliases):
         fork.note_closed(self)
         self._loop.release()
 
-    async def _drain_routers(self) -> None:
-        """The first step of leaving. The agent takes it before it stops its program."""
-        await self._require_runner().handover.before_leaving()
-
     def _withdrawal(self) -> Withdrawal | None:
         """For the agent. None before the member has begun to join."""
         return self._runner.handover.withdrawal if self._runner else None

@@ -182,7 +182,7 @@ class Client:
             request = discovery_pb2.WatchRequest(
                 group=group or "", after_index=after_index, progress=True
             )
-            metadata = pool.metadata(endpoint)
+            metadata = pool.metadata()
             try:
                 async with aclosing(self._watch_node(endpoint, request, silence_s)) as responses:
                     async for response in responses:
@@ -207,7 +207,7 @@ class Client:
         """Yields one node's changes. Raises CoordError, or TimeoutError if it goes silent."""
         channel = self._pool.channel(endpoint)
         stub = DiscoveryServiceStub(channel)
-        call = stub.Watch(request, metadata=self._pool.metadata(endpoint))
+        call = stub.Watch(request, metadata=self._pool.metadata())
         self._pool.keep_open(channel)
         timeout_s: float | None = silence_s
         first = True
@@ -242,7 +242,7 @@ class Client:
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
                 raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
-            metadata = pool.metadata(endpoint)
+            metadata = pool.metadata()
             timeout_s = pool.attempt_timeout_s(
                 self._timeout_ms / 1000, min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000
             )

@@ -10,8 +10,6 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final, Unpack
 
-import grpc.aio
-
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.callbacks.sequencer import Callback
@@ -211,14 +209,8 @@ class _MemberPool(StreamFactory):
     def blocking_caller(self, first: str | None) -> BlockingCaller:
         return self._shared.blocking_caller(first)
 
-    def channel(self, endpoint: str) -> grpc.aio.Channel:
-        return self._shared.channel(endpoint)
-
     def is_connected(self, endpoint: str) -> bool:
         return self._shared.is_connected(endpoint)
-
-    def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
-        return self._shared.metadata(endpoint)
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return self._connection.stream(endpoint, on_message, on_end)
@@ -314,15 +306,11 @@ class _MultiplexedStream:
     def leave(self, member_stream: "_MemberStream") -> None:
         self._flush()
         self.member_streams.pop(member_stream, None)
-        self._by_session = {
-            key: owner for key, owner in self._by_session.items() if owner is not member_stream
-        }
-        self._by_member = {
-            key: owner for key, owner in self._by_member.items() if owner is not member_stream
-        }
-        self._by_request_id = {
-            key: owner for key, owner in self._by_request_id.items() if owner is not member_stream
-        }
+        tables: list[dict[Any, _MemberStream]]
+        tables = [self._by_session, self._by_member, self._by_request_id]
+        for table in tables:
+            for key in [key for key, owner in table.items() if owner is member_stream]:
+                del table[key]
         if self.unused:
             self.stream.close()
             self._connection.stream_ended(self, None)

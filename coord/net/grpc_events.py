@@ -25,7 +25,7 @@ log = logging.getLogger("coord.grpc")
 
 
 class _Wakeups(socket.socket):
-    """Older releases of grpcio handle no events if they find the socket empty."""
+    """Older releases of grpcio log an error and handle no events if they find the socket empty."""
 
     __slots__ = ()
 

@@ -14,7 +14,6 @@ from coord.system.imports import import_on_use
 
 if TYPE_CHECKING:
     from coord.system.clock import SystemClock as SystemClock
-    from coord.system.clock import device_clock_ns as device_clock_ns
     from coord.system.clock import monotonic_s as monotonic_s
     from coord.system.clock import process_cpu_s as process_cpu_s
     from coord.system.clock import sleep as sleep
@@ -32,7 +31,6 @@ if TYPE_CHECKING:
 import_on_use(
     globals(),
     SystemClock="clock",
-    device_clock_ns="clock",
     monotonic_s="clock",
     process_cpu_s="clock",
     sleep="clock",

@@ -17,7 +17,7 @@ from coord.core import pauses
 from coord.core.pauses import HostOffset
 from coord.errors import InvalidArgument
 from coord.interfaces import MemberMs
-from coord.system import SystemClock, device_clock_ns, steady_ns
+from coord.system.clock import SystemClock, device_clock_ns, steady_ns
 
 VARIABLE = "COORD_HOST_CLOCK"
 RTC_FILE = "/sys/class/rtc/rtc0/since_epoch"

@@ -59,7 +59,7 @@ class Reporter:
         cluster's nodes from now on."""
         for endpoint in self._nodes.endpoints:
             self._nodes.channel(endpoint).get_state(try_to_connect=True)
-            self._nodes.metadata(endpoint)  # Fails now if the token cannot be read.
+            self._nodes.metadata()  # Fails now if the token cannot be read.
         self._nodes.follow_nodes(ask_now=True)
 
     async def resume(self) -> None:

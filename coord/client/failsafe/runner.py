@@ -51,8 +51,8 @@ class FailsafeRunner:
         self._serving: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         """Bounded, because a request ends within a lease."""
-        self._errors: dict[str, str] = {}
-        """Why the last request to each peer failed."""
+        self._unreachable: set[str] = set()
+        """The peers to which the last request failed."""
         self._was_active = False
         self._has_new_roles = asyncio.Event()
         self.partition_until_ms = MemberMs(0)
@@ -79,8 +79,7 @@ class FailsafeRunner:
             self._serving = self._spawn(self._serve(self._links, view.cluster_id, self._serving))
         self._has_new_roles.set()
         self._links.set_peers(view.peers)
-        for member in self._errors.keys() - {peer.member for peer in view.peers}:
-            del self._errors[member]
+        self._unreachable &= {peer.member for peer in view.peers}
 
     def ask(self, action: AskPromise) -> None:
         listening = self._tracker.failsafe.listener is not None
@@ -207,12 +206,12 @@ class FailsafeRunner:
         try:
             await links.ask(peer, request_to_proto(action), self._tracker.lease_ms)
         except Unavailable as error:
-            if peer.member not in self._errors:
+            if peer.member not in self._unreachable:
                 where = f"{peer.member} at {peer.listener.address}"
                 self._log(f"no failsafe link to {where}: {error.message}")
-            self._errors[peer.member] = error.message
+            self._unreachable.add(peer.member)
         else:
-            self._errors.pop(peer.member, None)
+            self._unreachable.discard(peer.member)
             self._run_actions(self._tracker.promised(self._now(), action.round, peer))
 
     def _answer(self, peer: Peer, request: failsafe_pb2.PromiseRequest) -> str:

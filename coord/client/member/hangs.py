@@ -1,8 +1,6 @@
 """The `hang_timeout_ms` of `run_while_primary`: gives up a slot whose work has stopped moving."""
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from coord.client.callbacks.calls import Call
 from coord.client.callbacks.stacks import locate
@@ -17,20 +15,7 @@ LATE_MS = 100
 """A timer that fires this late shows that the whole process was held up, and the work with it."""
 
 
-@contextmanager
-def hang_timeout(
-    runner: SessionRunner, call: Call, grant: Grant, timeout_ms: int | None
-) -> Iterator[None]:
-    """Watches this run of the work during the block, if there is a timeout."""
-    timer = None if timeout_ms is None else _HangTimer(runner, call, grant, timeout_ms)
-    try:
-        yield
-    finally:
-        if timer is not None:
-            timer.cancel()
-
-
-class _HangTimer:
+class HangTimer:
     """`still_working` only stores the time, so the work may call it at any rate. This timer fires
     about once per timeout. It runs on the loop's clock, which leaves out a suspend."""
 
@@ -40,7 +25,7 @@ class _HangTimer:
         call.working_s = runner.clock.engine_s()
         self._check_after(timeout_ms)
 
-    def cancel(self) -> None:
+    def close(self) -> None:
         self._timer.cancel()
 
     def _check_after(self, wait_ms: int) -> None:

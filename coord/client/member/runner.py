@@ -443,7 +443,7 @@ class SessionRunner:
                     self.changes.notify()
             case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
-                self.serving.demoted(slot)
+                self.serving.stop_waiting(slot)
                 self.callbacks.demote(self._grant(slot, term, why))
                 self._explain_lost_lease(slot, term)
             case Refuse(slot, why):

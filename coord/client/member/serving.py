@@ -50,17 +50,14 @@ class ServingReporter:
 
     def started(self, slot: int, term: int) -> None:
         """Slots that start in one step of the event loop share a heartbeat."""
-        self._stop_waiting(slot)
+        self.stop_waiting(slot)
         if not self._started:
             asyncio.get_running_loop().call_soon(self._flush)
         self._started[slot] = term
 
-    def demoted(self, slot: int) -> None:
-        self._stop_waiting(slot)
-
     def close(self) -> None:
         for slot in list(self._timers):
-            self._stop_waiting(slot)
+            self.stop_waiting(slot)
 
     def why_not(self, detail: str) -> str:
         """For `Beat.not_serving`. `detail` is that of the member's health."""
@@ -84,7 +81,7 @@ class ServingReporter:
             self.started(slot, term)
             self._presumed.add(slot)
 
-    def _stop_waiting(self, slot: int) -> None:
+    def stop_waiting(self, slot: int) -> None:
         self._presumed.discard(slot)
         if (timer := self._timers.pop(slot, None)) is not None:
             timer.cancel()

@@ -3,13 +3,13 @@
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from typing import TypeAlias
 
 from coord.client.callbacks.calls import Call, check_callback
 from coord.client.callbacks.libraries import package_of
 from coord.client.callbacks.scope import POLL_MS
-from coord.client.member.hangs import hang_timeout
+from coord.client.member.hangs import HangTimer
 from coord.client.member.runner import SessionRunner
 from coord.client.member.slots import SlotCheck
 from coord.client.records import Grant
@@ -84,7 +84,8 @@ class WorkRunner:
                 if problem := self._margin_problem():
                     log.warning("%s. Half of the lease is used instead", problem)
                 call = runner.callbacks.start_work(grant, self._call_work, package_of(self._work))
-                with hang_timeout(runner, call, grant, self._hang_timeout_ms):
+                hang_ms = self._hang_timeout_ms
+                with closing(HangTimer(runner, call, grant, hang_ms)) if hang_ms else nullcontext():
                     await self._supervise(call, grant)
             if self._not_async:
                 raise InvalidArgument(

@@ -12,7 +12,6 @@ from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
-from coord.client.runtime import grpc_log_filter
 from coord.client.runtime.fork import require_usable_grpc
 from coord.errors import Unavailable
 
@@ -30,7 +29,6 @@ def shared_loop() -> asyncio.AbstractEventLoop:
     pid = os.getpid()
     if pid not in _loops:
         require_usable_grpc()
-        grpc_log_filter.install()
         # No lock: a signal handler or a fork could find it held.
         created: Future[asyncio.AbstractEventLoop] = Future()
         if _loops.setdefault(pid, created) is created:

@@ -158,7 +158,7 @@ class ChannelPool:
         channel = self.channel(endpoint)
         send = getattr(stub(channel), method)
         try:
-            response = await send(request, timeout=timeout_s, metadata=self.metadata(endpoint))
+            response = await send(request, timeout=timeout_s, metadata=self.metadata())
         except grpc.aio.AioRpcError as rpc_error:
             error = self.note_failure(endpoint, rpc_error, changing=changing)
             if reconnect_on_timeout and rpc_error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -174,7 +174,7 @@ class ChannelPool:
         """For any thread, once the credentials are loaded. Its endpoints begin with `first`."""
         files = self._credentials.files
         tls = (files.ca, files.key, files.cert) if files else None
-        return BlockingCaller(self.endpoints.starting_at(first), tls, self.metadata(""))
+        return BlockingCaller(self.endpoints.starting_at(first), tls, self.metadata())
 
     def verdict(self) -> Conflict | None:
         """An error if retrying is pointless, because of the clusters that the endpoints lead to."""
@@ -207,7 +207,7 @@ class ChannelPool:
         """How long to wait for one node, so that `total_s` outlasts a minority of hung ones."""
         return min(longest_s, total_s / (len(self.endpoints) // 2 + 1))
 
-    def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
+    def metadata(self) -> tuple[tuple[str, str | bytes], ...]:
         """Calls name the cluster, so that any other refuses them."""
         return (*self._credentials.metadata, *self.cluster.metadata())
 
@@ -414,7 +414,7 @@ class ChannelPool:
             with suppress(grpc.aio.UsageError):  # The channel has been closed meanwhile.
                 try:
                     await DiscoveryServiceStub(channel).ListNodes(
-                        request, timeout=REFRESH_TIMEOUT_S, metadata=self.metadata("")
+                        request, timeout=REFRESH_TIMEOUT_S, metadata=self.metadata()
                     )
                 except grpc.aio.AioRpcError as rpc_error:
                     if isinstance(error_of(rpc_error), Unavailable | TooMuch | Unauthenticated):

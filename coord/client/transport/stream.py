@@ -107,7 +107,7 @@ class GrpcStream:
         self._load = LoadMeter.of_members()
         channel = self._channel = pool.channel(endpoint)
         stub = member_pb2_grpc.MemberServiceStub(channel)
-        call = stub.Session(metadata=pool.metadata(endpoint))
+        call = stub.Session(metadata=pool.metadata())
         self._call: SessionCall | None = call
         """None once it has ended: gRPC keeps the connection open as long as this object exists."""
         pool.keep_open(channel)
@@ -142,7 +142,7 @@ class GrpcStream:
         self._pool.discard(self.endpoint, self._channel)
 
     def close(self) -> None:
-        self._on_end = _ignore_end
+        self._on_end = lambda stream, error: None
         self._cancel()
 
     async def wait_closed(self) -> None:
@@ -207,7 +207,3 @@ class GrpcStream:
         if not (self._needed.is_set() or call.done()):
             call.add_done_callback(ended)
             await self._needed.wait()
-
-
-def _ignore_end(stream: SessionStream, error: CoordError | None) -> None:
-    pass

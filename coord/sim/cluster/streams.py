@@ -149,7 +149,7 @@ class SimStream:
     ) -> None:
         self.endpoint = endpoint
         self._pool = pool
-        self._metadata = pool.metadata(endpoint)
+        self._metadata = pool.metadata()
         self._receipt = identity.receipt_in(self._metadata)
         self._sent_receipt = b""
         self._cluster: tuple[str, str] | None = None
