@@ -72,6 +72,19 @@ async def test_one_long_stall_is_named_even_in_an_outage(process, caplog, usage,
     assert all(part in caplog.text for part in (remedy, "group set g --lease 8s", "coord-agent"))
 
 
+async def test_a_block_during_which_the_lease_was_renewed_needs_no_longer_lease(process, caplog):
+    process.run(4000)
+    process.monitor.renewed_by_thread()
+    process.monitor.renewed()
+    assert not caplog.text
+    process.run(*[0] * 100, 11_000)
+    process.lose_lease()
+    assert "--lease 22s" in caplog.text
+    process.monitor.renewed_by_thread()
+    process.lose_lease()
+    assert "--release-timeout 22s" in caplog.text
+
+
 async def test_short_delays_add_up_unless_the_nodes_are_failing(process):
     process.run(*[300] * 10, cpu=1)
     assert "1500 ms in 5 delays of up to 300 ms (busy threads" in process.lose_lease()

@@ -49,11 +49,13 @@ class LeaseKeeper:
         endpoint: Callable[[], str | None],
         status: Callable[[], member_pb2.Beat | None],
         resume: Callable[[member_pb2.HeartbeatResponse], None],
+        on_renewed: Callable[[], None],
     ) -> None:
         """Other threads call `endpoint` for the member's node, and `status` for the content of a
         heartbeat, or None to send none. The loop calls `resume` as soon as it runs again."""
         self._name, self._tracker, self._pool = name, tracker, pool
         self._endpoint, self._status, self._resume = endpoint, status, resume
+        self._on_renewed = on_renewed
         self._watch = _LoopWatch.of(lateness_meter(pool.clock))
         self._next_endpoint: str | None = None
         self._attempt_at = MemberMs(0)
@@ -103,6 +105,7 @@ class LeaseKeeper:
         owned = {entry.slot: entry.term for entry in response.roles.owned}
         tracker.finish_renewal(clock.member_ms(), sent, response.roles.index, owned)
         self._next_endpoint, self._response = endpoint, response
+        self._on_renewed()
         self._queue_resume()
         self._watch.warn(clock.member_ms(), self._name, tracker.release_timeout_ms)
 

@@ -53,6 +53,11 @@ class StallMonitor:
         self._meter = lateness_meter(clock)
         self._losses: deque[MemberMs] = deque(maxlen=LOSSES_KEPT)
         self._degraded_until_ms = 0
+        self._kept_ms: MemberMs | None = None
+
+    def renewed_by_thread(self) -> None:
+        """`LeaseKeeper` calls it in that thread."""
+        self._kept_ms = self._clock.member_ms()
 
     def lease_ran_out(self, ended_ms: MemberMs, *, one_of_many: bool = False) -> str:
         """Logs the stall that is to blame, and returns a summary. Empty if there is none, or if
@@ -91,7 +96,7 @@ class StallMonitor:
         if not meter.has_new_delay(margin_ms):
             return
         stall = meter.between(now - margin_ms, now)
-        if max(stall.within_ms, stall.longest_ms) >= margin_ms / 2:
+        if max(stall.within_ms, stall.longest_ms) >= margin_ms / 2 and not self._was_kept(stall):
             meter.warned_ms = now
             log.warning(
                 "%s: %s. A stall of %d ms can cost the lease. %s",
@@ -130,6 +135,12 @@ class StallMonitor:
     def _margin_ms(self) -> int:
         return self._tracker.lease_ms - self._tracker.heartbeat_ms
 
+    def _was_kept(self, stall: Stall) -> bool:
+        """Whether other threads renewed the lease during this stall, which has just ended or goes
+        on. Its limit is then the release timeout, and `LeaseKeeper` has warned of it."""
+        since_ms = self._clock.member_ms() - stall.longest_ms - self._margin_ms()
+        return self._kept_ms is not None and self._kept_ms > since_ms
+
     def _describe(self, stall: Stall) -> str:
         length = f"{stall.total_ms} ms"
         if not stall.is_single:
@@ -147,17 +158,20 @@ class StallMonitor:
     def _remedy(self, stall: Stall) -> str:
         # Short delays add up for as long as their cause lasts, so their sum says little.
         needed_ms = 2 * stall.total_ms if stall.is_single else 0
-        lease_s = ceil(max(needed_ms, 2 * self._tracker.lease_ms) / 1000)
-        lease = f"raise the lease (coordctl group set {self._group} --lease {lease_s}s)"
+        seconds = ceil(max(needed_ms, 2 * self._tracker.lease_ms) / 1000)
+        name, option = "lease", "--lease"
+        if self._was_kept(stall) and stall.longest_ms >= self._tracker.release_timeout_ms:
+            name, option = "release timeout", "--release-timeout"
+        longer = f"raise the {name} (coordctl group set {self._group} {option} {seconds}s)"
         if self._under_agent:
-            return f"Check the load of this host, or {lease}"
+            return f"Check the load of this host, or {longer}"
         if _was_computing(stall):
             first = "Move the computation to a worker process"
         elif self.shares_loop:
             first = "Move blocking calls to coord.run_blocking, check the load of this host"
         else:
-            return f"Check the load of this host, or {lease}"
-        return f"{first}, {lease}, or run the program under coord-agent"
+            return f"Check the load of this host, or {longer}"
+        return f"{first}, {longer}, or run the program under coord-agent"
 
 
 def _was_computing(stall: Stall) -> bool:

@@ -151,9 +151,7 @@ class SessionRunner:
         self.slots = SlotCount(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
         withdrawal = Withdrawal(tracker, pool, self.changes, lambda: self._streams.endpoint)
-        self.handover = Handover(
-            tracker, pool.clock, self.changes, self._streams.send, withdrawal
-        )
+        self.handover = Handover(tracker, pool.clock, self.changes, self._streams.send, withdrawal)
         self._failsafe = FailsafeRunner(
             group, member, failsafe, tracker, registration, pool, self._run_actions
         )
@@ -188,6 +186,7 @@ class SessionRunner:
             endpoint=lambda: self._streams.endpoint,
             status=self._status_while_blocked,
             resume=self._resume_after_block,
+            on_renewed=self._stalls.renewed_by_thread,
         )
         # A witness reports the exit itself, and may know of further processes.
         if pool.makes_calls and not under_agent and not open_request.witness:
