@@ -10,14 +10,15 @@ import pytest
 
 import coord
 import coord.testing
-from coord.client.member import hangs
+from coord.client.member import hangs, runner
 from coord.errors import InvalidArgument
 from tools.polling import eventually, wait_for
 
 
 @pytest.fixture(autouse=True)
 def _log_at_once(monkeypatch):
-    monkeypatch.setattr(hangs, "log", logging.getLogger("hangs"))
+    for module in (hangs, runner):
+        monkeypatch.setattr(module, "log", logging.getLogger("hangs"))
 
 
 @asynccontextmanager
