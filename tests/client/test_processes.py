@@ -119,6 +119,8 @@ ASYNCIO_PARENT = """
             await anext(changes)
             term = (await member.until_primary()).term
             for _ in range(3):
+                # As the SDK's timers can be, this one is due in the child too.
+                asyncio.get_running_loop().call_later(0.001, asyncio.get_running_loop)
                 if os.fork() == 0:
                     sys.exit(member.is_primary())
                 assert (await asyncio.to_thread(os.wait))[1] == 0

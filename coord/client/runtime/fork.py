@@ -157,6 +157,7 @@ def _disable(loop: Any) -> set[asyncio.Task[Any]]:
     for task in tasks:
         asyncio.tasks._unregister_task(task)
     loop.stop()
+    loop.set_exception_handler(lambda *_: None)  # uvloop still calls due timers, which then fail.
     loop.run_until_complete = _discard
     loop.close = lambda: None
     return tasks
