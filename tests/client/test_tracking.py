@@ -152,12 +152,6 @@ def record(folder, *names):
     return {f"{folder}/a_{names[0]}-1.dist-info/RECORD": "".join(f"{n}.py,,\n" for n in names)}
 
 
-def built_locally(metadata):
-    files = {"direct_url.json": '{"url": "file:///aid", "dir_info": {}}', "METADATA": metadata}
-    added = {f"deps/a_aid-1.dist-info/{name}": text for name, text in files.items()}
-    return record("deps", "aid") | added | {"deps/aid.py": VERSIONED}
-
-
 def declared(folder, is_library):
     return {f"{folder}/aid.py": f"{HELPER}__coord_library__ = {is_library}"}
 
@@ -171,10 +165,10 @@ LAYOUTS = {
     # Whether the helper is the application's, the work's folder, its folder and name, other files.
     "beside the work": (True, "app", "app", "aid", {"app/aid.py": VERSIONED, "app/setup.py": ""}),
     "on the path": (True, "app", "common", "aid", {}),
-    "same project": (True, "app/bin", "app/src", "aid", project("app", "app/LICENSE")),
-    "same repository": (True, "app", "x/src", "aid", project("x", ".git", "x/LICENSE")),
+    "same project": (True, "app/bin", "app/src", "aid", project("app")),
+    "same repository": (True, "app", "x/src", "aid", project("x", ".git")),
     "same workspace": (True, "app", "x", "aid", project("x", "uv.lock") | {"x/aid.py": VERSIONED}),
-    "own lock file": (True, "app", "x", "aid", project("x", ".git", "x/uv.lock", "x/LICENSE")),
+    "own lock file": (True, "app", "x", "aid", project("x", ".git", "x/uv.lock")),
     "same zip file": (True, "app.zip", "app.zip", "aid", {}),
     "same distribution": (True, SITE, SITE, "aid", record(SITE, "shop", "aid")),
     "same target": (True, "deps", "deps", "aid", record("deps", "shop", "aid")),
@@ -182,19 +176,16 @@ LAYOUTS = {
     "own version": (True, "app", "common", "aid", {"common/aid.py": OWN_VERSION}),
     "vendor's client": (True, "app", "app", "aid.vendor.x", {"app/aid/vendor/x.py": OWN_VERSION}),
     "version that raises": (True, "app", "x", "aid", {"x/aid.py": LAZY_VERSION}),
-    "second project, editable": (True, "app", "x/src", "aid", project("x", "x/.git")),
-    "second project, target": (True, "app", "deps", "aid", built_locally("Name: aid")),
     "declared as own": (True, "app", SITE, "aid", declared(SITE, False)),
     "declared as a library": (False, "app", "app", "aid", declared("app", True)),
-    "built from source": (False, "app", "deps", "aid", built_locally("License-Expression: MIT")),
     "deleted directory": (False, "app", "deps", "aid", {}),
     "zipapp": (False, "app.zip", "app.zip", "aid", record("app.zip", "aid")),
     "target with the work": (False, "x", "x", "aid", record("x", "shop") | record("x", "aid")),
     "installed": (False, SITE, SITE, "aid", record(SITE, "shop")),
     "target": (False, "app", "app/x", "aid", record("app/x", "aid")),
     "target beside the work": (False, "app", "app", "aid", record("app", "aid")),
-    "editable": (False, "app", "x/src", "aid", project("x", "x/LICENSE.txt")),
-    "submodule": (False, "app", "x", "aid", project("x", ".git", "x/.git", "x/COPYING")),
+    "editable": (False, "app", "x/src", "aid", project("x")),
+    "submodule": (False, "app", "x", "aid", project("x", ".git", "x/.git")),
     "vendored project": (False, "app", "vendor/x", "aid", project("vendor/x", ".git")),
     "copied into a repository": (False, "app", "x", "aid", {"x/aid.py": VERSIONED, ".git": ""}),
     "zip file": (False, "app", "x.zip", "aid", {}),

@@ -1,12 +1,11 @@
 """Tells the application from its libraries, which may start something on first use and keep it.
 
-A release does not wait for that, so code is a library only on evidence that it was published.
+A release does not wait for that, so code is a library only on evidence.
 """
 
 import re
 import sys
 from functools import lru_cache
-from glob import glob
 from inspect import getattr_static
 from os.path import exists, isfile, realpath
 from pathlib import Path
@@ -43,12 +42,11 @@ def is_library(module: str, file: str, application: str) -> bool:
     if package in RUNTIME or package in (application, "__main__"):
         return package in RUNTIME
     root = _root(package, file)
-    if root == _root(application) and package in _distribution(application, root)[0]:
+    if root == _root(application) and package in _installed_with(application, root):
         return False
-    if is_usual_library(module, file):
+    if is_usual_library(module, file) or _installed_with(package, root):
         return True
-    installed, is_published = _distribution(package, root)
-    return is_published if installed else _is_library_source(package, root, application)
+    return _is_library_source(package, root, application)
 
 
 def _is_library_source(package: str, root: Path, application: str) -> bool:
@@ -62,8 +60,7 @@ def _is_library_source(package: str, root: Path, application: str) -> bool:
     if any(_root(own).is_relative_to(home) for own in (application, "__main__", "")):
         return False
     is_zipped = any(map(isfile, [root, *root.parents]))
-    has_licence = is_project and any(glob(one, root_dir=project) for one in ("LICEN*", "COPYING*"))
-    return bool(is_copy or is_zipped or has_licence) or _has_own_version(package, application)
+    return bool(is_project or is_copy or is_zipped) or _has_own_version(package, application)
 
 
 def _has_own_version(module: str, application: str) -> bool:
@@ -85,12 +82,11 @@ def _root(package: str, file: str = "") -> Path:
 
 
 @lru_cache(1024)
-def _distribution(package: str, root: Path) -> tuple[set[str], bool]:
-    """The packages installed with this one, and whether they are from an index or licensed."""
+def _installed_with(package: str, root: Path) -> set[str]:
+    """The top-level names of the distribution that has installed the package there, if any."""
     from importlib.metadata import distributions  # It is slow to import, and seldom needed.
 
     for one in (*distributions(name=package, path=[str(root)]), *distributions(path=[str(root)])):
         if package in (names := set(re.findall(r"(?m)^(\w+)[/.]", one.read_text("RECORD") or ""))):
-            licence = re.search("(?m)^(Classifier: )?License", one.read_text("METADATA") or "")
-            return names, bool(licence) or not one.read_text("direct_url.json")
-    return set(), False
+            return names
+    return set()
