@@ -1,6 +1,12 @@
 """The earlier releases that this one is tested against. record.py wrote their files."""
 
+import fcntl
+import shutil
+import subprocess
+import sys
 import tarfile
+import tempfile
+import zlib
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,12 +43,25 @@ class Release:
         return self.level if self.level >= RECORDED_LEVEL else 0
 
     def unpack(self, directory: Path) -> Path:
-        """Puts the release's `coord` package into `directory`."""
-        with tarfile.open(self.folder / "coord.tar.xz") as archive:
-            # Debian 12 has Python 3.11.2, whose tarfile has no filters.
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(directory)
+        """Puts the release's `coord` package into `directory`, compiled as pip installs it."""
+        directory.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["tar", "-xf", self._compiled(), "-C", directory], check=True)
         return directory
+
+    def _compiled(self) -> Path:
+        """A cached archive with bytecode. Compiling takes several times as long as a start."""
+        with (self.folder / "coord.tar.xz").open("rb") as source:
+            fcntl.flock(source, fcntl.LOCK_EX)  # Another worker may be compiling it.
+            name = f"{zlib.crc32(source.read()):x}.{sys.implementation.cache_tag}.tar"
+            cached = self.folder / "__pycache__" / name
+            if not cached.exists():
+                with tempfile.TemporaryDirectory() as work, tarfile.open(source.name) as archive:
+                    # Debian 12 has Python 3.11.2, whose tarfile has no filters.
+                    archive.extraction_filter = getattr(tarfile, "data_filter", None)
+                    archive.extractall(work)
+                    subprocess.run([sys.executable, "-m", "compileall", "-q", work], check=True)
+                    Path(shutil.make_archive(str(cached), "tar", work, "coord")).rename(cached)
+        return cached
 
 
 RELEASES = (Release("fb46382", level=2), Release("86be2ee", level=5), Release("546d071", level=8))
