@@ -4,7 +4,8 @@ import re
 from collections.abc import AsyncIterator
 
 import pytest
-from playwright.async_api import Page, async_playwright, expect
+import pytest_asyncio
+from playwright.async_api import BrowserContext, Page, async_playwright, expect
 
 import coord
 from coord.api.v1 import admin_pb2, types_pb2
@@ -14,25 +15,35 @@ from tests.support.cluster.nginx import find_nginx, nginx, write_dashboard_prefi
 from tests.support.requirements import find_program, require
 from tools.harness.secure_cluster import SecureCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
 BROWSER_TIMEOUT_MS = 45_000
 """Generous, because Chromium is slow on a loaded machine."""
 
 
-@pytest.fixture
-async def page() -> AsyncIterator[Page]:
-    """A page in the system's Chromium. An uncaught JavaScript exception fails the test."""
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def window() -> AsyncIterator[BrowserContext]:
+    """The system's Chromium. A new window would cost more than most tests."""
     require("chromium")
     expect.set_options(timeout=BROWSER_TIMEOUT_MS)
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=find_program("chromium"))
-        page = await browser.new_page(ignore_https_errors=True)
-        page.set_default_timeout(BROWSER_TIMEOUT_MS)
-        exceptions = []
-        page.on("pageerror", lambda error: exceptions.append(error))
-        yield page
+        window = await browser.new_context(ignore_https_errors=True)
+        await window.new_page()  # It keeps the window open.
+        yield window
         await browser.close()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def page(window) -> AsyncIterator[Page]:
+    """A new tab without cookies. An uncaught JavaScript exception fails the test."""
+    await window.clear_cookies()
+    page = await window.new_page()
+    page.set_default_timeout(BROWSER_TIMEOUT_MS)
+    exceptions = []
+    page.on("pageerror", lambda error: exceptions.append(error))
+    yield page
+    await page.close()
     assert not exceptions
 
 
