@@ -18,7 +18,7 @@ from tests.support.agent.services import (
     redis_tables,
     until_replicated,
 )
-from tests.support.cluster.nginx import find_nginx
+from tests.support.cluster.nginx import find_nginx, main_config
 from tests.support.requirements import find_program
 from tests.support.router import RouterProcess
 from tools.polling import eventually
@@ -44,21 +44,10 @@ async def asgi(scope, receive, send):
     await send({"type": "http.response.body", "body": b"ok"})
 """
 NGINX = """
-pid nginx.pid;
-error_log stderr notice;
-events {}
-http {
-    access_log off;
-    client_body_temp_path temp;
-    proxy_temp_path temp;
-    fastcgi_temp_path temp;
-    uwsgi_temp_path temp;
-    scgi_temp_path temp;
-    limit_req_zone $server_port zone=all:1m rate=10r/s;
-    server {
-        listen 127.0.0.1:%d;
-        location / { limit_req zone=all burst=100; empty_gif; }
-    }
+limit_req_zone $server_port zone=all:1m rate=10r/s;
+server {
+    listen 127.0.0.1:%d;
+    location / { limit_req zone=all burst=100; empty_gif; }
 }
 """
 TASKS = """
@@ -96,7 +85,7 @@ class WebServer(Program):
     def tables(self, service, host):
         home, port = service.folder / host, service.ports[host]
         (home / "shop.py").write_text(APPLICATION)
-        (home / "nginx.conf").write_text(NGINX % port)
+        (home / "nginx.conf").write_text(main_config(NGINX % port))
         (home / "start").write_text(f'#!/bin/sh\ncd {home}\n{BIN}/gunicorn "$@"\necho ended\n')
         (home / "start").chmod(0o755)
         nginx = find_nginx() if "{nginx}" in self.command else ""

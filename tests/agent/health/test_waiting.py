@@ -16,6 +16,7 @@ from coord.agent.health.checks import Checks
 from coord.agent.process import procfs
 from coord.agent.settings import About, Check, CheckKind
 from coord.system.process import process_stat
+from tests.support.cluster.coordctl import invoke_coordctl
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -225,22 +226,12 @@ async def test_operators_are_told_of_a_slow_program_which_keeps_serving(agent_gr
     async with agent_group() as agents:
 
         async def is_reported():
-            show = await asyncio.create_subprocess_exec(
-                *(
-                    sys.executable,
-                    "-c",
-                    "from coord.cli.main import main; main()",
-                    "-e",
-                    agents.endpoints[0],
-                ),
-                *("group", "show", agents.group),
-                stdout=asyncio.subprocess.PIPE,
-            )
-            return b"a: the program is slow" in (await show.communicate())[0]
+            show = await invoke_coordctl(agents, f"group show {agents.group}")
+            return "a: the program is slow" in show.stdout
 
         agent = await agents.agent("a", settings, "sleep", "600")
         before = await agent.until(serving=True, warning="")
         busy.touch()
-        await eventually(is_reported)
+        await eventually(is_reported, interval_s=0.2)
         warning = "the program is slow: check 'command' takes more than 1000 ms"
         await agent.until(serving=True, pid=before["pid"], warning=warning)

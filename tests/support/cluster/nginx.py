@@ -15,22 +15,18 @@ from tests.support.requirements import unavailable
 from tools.harness.secure_cluster import SecureCluster
 
 ROOT = Path(__file__).parents[3]
-MAIN = """
-daemon off;
-master_process off;
-pid nginx.pid;
-error_log stderr info;
-events {}
-http {
-    access_log off;
-    client_body_temp_path temp;
-    proxy_temp_path temp;
-    fastcgi_temp_path temp;
-    uwsgi_temp_path temp;
-    scgi_temp_path temp;
-    include coord.conf;
-}
-"""
+
+
+def main_config(http: str) -> str:
+    """An nginx.conf that writes only below the prefix. `http` goes into that block."""
+    modules = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = " ".join(f"{module}_temp_path temp;" for module in modules)
+    return f"""
+        pid nginx.pid;
+        error_log stderr info;
+        events {{}}
+        http {{ access_log off; {paths} {http} }}
+    """
 
 
 def find_nginx() -> str:
@@ -47,7 +43,8 @@ def write_prefix(prefix: Path, cluster: SecureCluster, address: str) -> None:
         assert old in config
         config = config.replace(old, new)
     (prefix / "coord.conf").write_text(config)
-    (prefix / "nginx.conf").write_text(MAIN)
+    main = "daemon off; master_process off;" + main_config("include coord.conf;")
+    (prefix / "nginx.conf").write_text(main)
     proxy = issue(cluster.certs, "proxy", hosts=["127.0.0.1"])
     client = issue(cluster.certs, "nginx", kind="client")
     # Copy the executable too, since another user may be unable to enter this checkout.
