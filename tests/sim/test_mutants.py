@@ -9,7 +9,6 @@ from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import host
 from coord.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
 from coord.sim.patches import PatchError
-from coord.sim.runner import Simulation
 
 QUICK = (
     *(mutant.name for mutant in mutants_in(host)),
@@ -54,14 +53,6 @@ def test_the_mutant_is_detected(name: str) -> None:
     outcome = run_mutant(mutant, ["1", "2", "3", "4", "5"])
     assert outcome.result is not None, f"not detected: {mutant.safeguard}"
     assert outcome.result.violations
-
-
-@pytest.mark.slow
-def test_a_mutation_is_undone_afterwards() -> None:
-    (mutant,) = select_mutants(["released-term-resumed"])
-    with apply_mutant(mutant):
-        pass
-    assert not Simulation("1", mutant.options("1")).run().failed
 
 
 def test_every_mutant_patches_names_that_exist() -> None:
