@@ -1,6 +1,7 @@
 """What `coordctl deploy` plans for a host, and what it exports."""
 
 import json
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -21,22 +22,31 @@ READER = "coord-router@db.read.service"
 DROP_IN = f"/etc/systemd/system/{AGENT}.d/old.conf"
 
 
-@pytest.fixture
-def shop(tmp_path):
-    coordctl(tmp_path, "init shop 10.0.0.1 10.0.0.2 10.0.0.3")
-    coordctl(
-        tmp_path / "shop", "service add db --database postgres --router 6432 --read-router 6434"
-    )
-    return tmp_path / "shop"
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    parent = tmp_path_factory.mktemp("template")
+    coordctl(parent, "init shop 10.0.0.1 10.0.0.2 10.0.0.3")
+    coordctl(parent / "shop", "service add db --database postgres --router 6432 --read-router 6434")
+    return parent / "shop"
+
+
+@pytest.fixture(scope="module")
+def units(template):
+    return load(template).hosts[0].units
 
 
 @pytest.fixture
-def facts(shop):
+def shop(template, tmp_path):
+    return shutil.copytree(template, tmp_path / "shop")
+
+
+@pytest.fixture
+def facts(units):
     """Those of n1 when it matches the directory."""
     facts = defaultdict(dict)
     facts["host"] = {"system": "debian 12", "systemd": "yes", "time": "0", "free": "9000"}
     facts["host"] |= {"package": "digest postgres", "addresses": "10.0.0.1"}
-    for unit in load(shop).hosts[0].units:
+    for unit in units:
         facts["active"][unit.name], facts["enabled"][unit.name] = "active", "enabled"
         facts["package"] |= dict.fromkeys(("python3-venv", *unit.packages), "installed")
         facts["user"][unit.user] = "yes"
