@@ -1,4 +1,4 @@
-"""The options --fast and --needs, the markers that they select by, and the order of the tests.
+"""The options --fast and --needs, and the markers that they select by.
 
 `needs` is explained in tests/support/requirements.py. `slow` marks a test that starts nodes, agents
 or servers as processes, takes more than about a third of a second (a second for all its
@@ -17,10 +17,10 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
-from tests.support import crashes  # noqa: E402
+from tests.support import crashes, scheduling  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
-FAST = "not slow and not needs"
+FAST = "not slow and not needs and not databases"
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
 
 
@@ -36,6 +36,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.pluginmanager.register(crashes)
+    config.pluginmanager.register(scheduling)
     # A shell ignores it in background jobs. The programs that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -55,21 +56,10 @@ def pytest_collection_modifyitems(config, items):
     if names := config.getoption("needs"):
         config.hook.pytest_deselected(items=[item for item in items if not needs_any(item, names)])
         items[:] = [item for item in items if needs_any(item, names)]
-    put_long_files_first(items)
 
 
 def needs_any(item, names):
     return any(name in marker.args for marker in item.iter_markers("needs") for name in names)
-
-
-def put_long_files_first(items):
-    """Otherwise one worker would still run a long file at the end."""
-
-    def files_with(*markers):
-        return {item.path for item in items if any(map(item.get_closest_marker, markers))}
-
-    servers, slow = files_with("needs", "databases"), files_with("slow")
-    items.sort(key=lambda item: (item.path not in servers, item.path not in slow))
 
 
 def pytest_collection_finish():

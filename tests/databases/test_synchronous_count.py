@@ -13,6 +13,8 @@ from tools.harness.servers import GROUP
 from tools.harness.slow_standby import slowed
 from tools.harness.unmanaged_postgres import append
 
+pytestmark = pytest.mark.slow
+
 
 @contextmanager
 def writing(host):
