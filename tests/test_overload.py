@@ -3,6 +3,8 @@
 import asyncio
 import time
 
+import pytest
+
 from coord.net.overload import STREAMS_MIN, LoadMeter
 from tools.polling import eventually
 
@@ -15,6 +17,7 @@ async def be_late(meter, streams, turns):
         await asyncio.sleep(0)
 
 
+@pytest.mark.slow
 async def test_a_late_loop_with_few_members_is_left_alone():
     meter = LoadMeter()
     await be_late(meter, 5, turns=4)
@@ -24,6 +27,7 @@ async def test_a_late_loop_with_few_members_is_left_alone():
     assert not meter.overloaded
 
 
+@pytest.mark.slow
 async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
     meter = LoadMeter()
     await be_late(meter, STREAMS_MIN, turns=4)
@@ -36,6 +40,7 @@ async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
     await eventually(lambda: not meter.overloaded and not meter.crowded)
 
 
+@pytest.mark.slow
 async def test_while_primaries_wait_a_new_member_connects_later_but_within_its_timeout():
     meter, connecting = LoadMeter(), []
 

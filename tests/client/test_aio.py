@@ -89,6 +89,7 @@ async def test_joining_an_unknown_group_raises() -> None:
                 pass
 
 
+@pytest.mark.slow
 async def test_joining_times_out_without_a_majority() -> None:
     async with FakeCluster() as cluster:
         cluster.leaderless = True
@@ -354,6 +355,7 @@ async def test_with_its_state_file_a_restarted_member_waits_for_its_own_lease(
         assert not state_file.exists()
 
 
+@pytest.mark.slow
 async def test_a_damaged_state_file_is_ignored(tmp_path: Path) -> None:
     state_file = tmp_path / "member"
     state_file.write_text("{")

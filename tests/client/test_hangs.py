@@ -53,6 +53,7 @@ async def test_work_that_hangs_is_located_and_gives_up_the_slot(caplog, work, pl
         assert place in caplog.text
 
 
+@pytest.mark.slow
 async def test_signals_from_another_thread_keep_the_slot_until_they_cease(caplog):
     done = threading.Event()
 

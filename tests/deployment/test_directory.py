@@ -149,6 +149,7 @@ def test_a_program_stops_in_its_own_way_within_a_planned_move(shop, arguments, s
     assert int(process["stop_timeout"][:-1]) < int(group.get("release_timeout", "10s")[:-1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -200,6 +201,7 @@ def test_a_service_needs_the_directory(tmp_path):
     assert "coordctl init" in coordctl(tmp_path, "service add x -- true", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "options"),
     [
@@ -307,6 +309,7 @@ def test_a_key_is_not_shipped_in_another_form(shop, how):
         load(shop)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "old", "new", "message"),
     [
@@ -341,6 +344,7 @@ def test_a_wrong_edit_is_reported(shop, file, old, new, message):
         load(shop)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["n2", "web@n2", "admin"])
 @pytest.mark.parametrize("fault", ["missing", "mismatched", "expired", "foreign"])
 def test_an_unusable_certificate_is_reported(shop, monkeypatch, name, fault):
@@ -362,6 +366,7 @@ def test_an_unusable_certificate_is_reported(shop, monkeypatch, name, fault):
         load(shop)
 
 
+@pytest.mark.slow
 def test_each_step_of_a_ca_rotation_changes_the_hosts_files(shop):
     trust = {"/etc/coord/certs/ca.crt", "/etc/coord-web/ca.crt"}
     pairs = {

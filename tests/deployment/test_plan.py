@@ -119,6 +119,7 @@ def test_both_authorities_are_trusted_while_certificates_change(shop, facts, sta
         assert not any(file.path.endswith("ca.crt") for file in step.write)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "problem"),
     [

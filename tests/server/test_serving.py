@@ -78,6 +78,7 @@ async def test_a_switchover_fails_if_the_successor_gives_the_slot_back():
         assert "'a' has it now" in failure.value.details()
 
 
+@pytest.mark.slow
 async def test_a_switchover_that_times_out_says_why_the_successor_does_not_serve():
     async with switching(timeout_s=4) as cluster:
         await explain_start(cluster)

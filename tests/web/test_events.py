@@ -91,6 +91,7 @@ async def test_failed_update_is_reported_with_its_cause(serving: Any) -> None:
             assert (await stream.next())["trouble"] == "no leader", "new viewers get the error too"
 
 
+@pytest.mark.slow
 async def test_viewers_share_one_state(serving: Any) -> None:
     async with serving() as port:
         port.api.set_status(group("payments"))

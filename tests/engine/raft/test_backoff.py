@@ -72,6 +72,7 @@ def test_a_leader_of_a_bare_majority_waits_for_a_slow_follower_but_not_for_a_dea
     assert cluster.statuses()[leader].role is not RaftRole.LEADER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_leader_with_starved_followers_stays(seed):
     cluster = settled(seed)
