@@ -31,6 +31,7 @@ from tests.support.server.requests import (
     populated,
     request_for,
     send,
+    send_all,
 )
 
 READS = [call for call in CALLS if call.startswith(("Get", "List", "Watch", "Explain", "Check"))]
@@ -100,8 +101,8 @@ def journaled():
 
 
 async def check_reads(env):
-    for call in READS:
-        status, responses = await send(env, call, request_for(call))
+    outcomes = await send_all(env, [(call, request_for(call)) for call in READS])
+    for call, (status, responses) in zip(READS, outcomes, strict=True):
         assert status == "OK", call
         to_json_dict(responses[0])
     state = env.node.state

@@ -157,14 +157,23 @@ async def protected(serving, node=None) -> AsyncIterator[SimpleNamespace]:
 
 async def send(env, call, request, caller=""):
     """The name of the status, or of an OpenFailed's reason; and the responses."""
+    (outcome,) = await send_all(env, [(call, request)], caller)
+    return outcome
+
+
+async def send_all(env, requests, caller=""):
+    """`send` for each pair of a call and its request, in turn and on one connection."""
+
+    def attempt(channel, call, request):
+        try:
+            return _exchange(channel, method_of(call), request, caller)
+        except grpc.RpcError as error:
+            return error.code().name, []
 
     # Not with grpc.aio, which reports INTERNAL if a stream is refused before its first write.
     def blocking():
         with grpc.insecure_channel(f"127.0.0.1:{env.server.port}") as channel:
-            try:
-                return _exchange(channel, method_of(call), request, caller)
-            except grpc.RpcError as error:
-                return error.code().name, []
+            return [attempt(channel, *pair) for pair in requests]
 
     return await asyncio.to_thread(blocking)
 
