@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import signal
 import sys
 from contextlib import suppress
@@ -65,12 +64,12 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
             await b.until(role="standby")
 
             installed, new = previous_release / "coord", Path(coord.__file__).parent
-            old = shutil.copytree(installed, tmp_path / "old-coord")
+            installed.symlink_to(old := installed.rename(tmp_path / "old-coord"))
             after = before
             # Once for each old release, the new agent also hands back to the old one.
             for release in (new, old, new) if fault == "frozen agent" else (new,):
-                shutil.rmtree(installed)
-                shutil.copytree(release, installed)
+                installed.unlink()
+                installed.symlink_to(release)
                 await succeeds(previous_release, cluster, *agent, "reload")
                 replaced, after = after, await a.until(role="primary")
                 assert after["agent"] != replaced["agent"]
