@@ -573,6 +573,33 @@ def test_work_keeps_the_lock_beyond_the_release_timeout(kind):
     assert use("hasty", timeout_ms=30_000)
 
 
+def test_a_queued_job_keeps_the_lock_while_its_pool_waits_for_a_lock_that_is_in_use():
+    finish = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        with coord.sync.lock("jobs"):
+            threading.Thread(target=finish.wait, args=[60], daemon=False).start()
+        pool.submit(use, "jobs")
+        wait_for(lambda: len(sessions("jobs")) == 2)
+        with coord.sync.lock("hasty"):
+            job = pool.submit(sessions, "hasty")
+        finish.set()
+    assert job.result()
+    assert use("hasty", timeout_ms=30_000)
+
+
+def test_two_locks_whose_jobs_wait_for_each_other_are_released():
+    with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
+        begin = threading.Event()
+        one.submit(lambda: begin.wait(60) and use("jobs", timeout_ms=60_000))
+        other.submit(lambda: begin.wait(60) and use("hasty", timeout_ms=60_000))
+        with coord.sync.lock("hasty"):
+            first = one.submit(int, 1)
+        with coord.sync.lock("jobs"):
+            second = other.submit(int, 2)
+        begin.set()
+        assert (first.result(30), second.result(30)) == (1, 2)
+
+
 async def test_a_task_that_awaits_the_next_use_does_not_keep_the_lock(caplog):
     async with coord.lock("hasty") as grant:
         task = asyncio.create_task(asyncio.to_thread(use, "hasty", timeout_ms=30_000))

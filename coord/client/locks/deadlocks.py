@@ -20,12 +20,11 @@ def waiting(scope: Scope, waiters: Iterable[Waiter], group: str) -> set[object]:
     return {waiter.items[scope].started for waiter in inside}
 
 
-def queued(items: list[Item], waiters: Iterable[Waiter], groups: Iterable[str]) -> set[object]:
+def queued(items: list[Item], waiters: Iterable[Waiter], groups: set[str]) -> set[object]:
     """The jobs that cannot begin, because each thread of their pool waits for one of the locks."""
     if not (jobs := [item for item in items if item.pool and not item.started.running()]):
         return set()
-    names = set(groups)
-    threads = {waiter.thread for waiter in waiters if waiter.group in names}
+    threads = {waiter.thread for waiter in waiters if waiter.group in groups}
     return {job.started for job in jobs if _has_only(job.pool, threads)}
 
 

@@ -88,6 +88,8 @@ class LockUse:
         self.scope: Scope | None = None
         """Set when the block begins, unless `track_work` is off."""
         self._waiter = deadlocks.Waiter(request.group)
+        self._has_waited_long = False
+        """The release timeout has passed since the block ended."""
         self._overdue_s = inf
         """When the release timeout ends, once the member has been demoted."""
         self._on_stop: Callable[[bool], object] | None = on_stop
@@ -154,6 +156,7 @@ class LockUse:
     def _finish(self, task: asyncio.Task[None]) -> None:
         _running.discard(task)
         _waiters.discard(self._waiter)
+        self._waiter.items.clear()  # Tasks that start each other would all stay in memory.
         if self.scope is not None:
             self.scope.package = ""  # Nothing is recorded any more.
         if released := _outlasting.pop(self, None):
@@ -380,13 +383,10 @@ class LockUse:
         group, waited_ms = self.request.group, (self._loop.time() - since_s) * 1000
         waiting = deadlocks.waiting(scope, _waiters, group)
         running = [item for item in scope.running() if item.started not in waiting]
-        queued = deadlocks.queued(running, _waiters, (use.request.group for use in _outlasting))
-        blocked = waiting | queued
-        if waited_ms >= self._tracker.release_timeout_ms:
-            blocked = deadlocks.with_ancestors(scope, blocked)
+        self._has_waited_long = waited_ms >= self._tracker.release_timeout_ms
         names = ", ".join(map(str, running[:5]))
         gives_up = self._loop.time() >= self._overdue_s and not self.request.end_stuck_callbacks
-        if all(item.started in blocked for item in running) or gives_up or self._leaving.is_set():
+        if not running or self._is_deadlocked() or gives_up or self._leaving.is_set():
             if running:
                 log.error("the lock '%s' is released before %s has ended. %s", group, names, REMEDY)
             self._leaving.set()
@@ -404,6 +404,26 @@ class LockUse:
             self._answer(None)
         poll_ms = POLL_MS if waited_ms < LEAVE_MS or self.why_stop else 10 * POLL_MS
         self._loop.call_later(poll_ms / 1000, self._await_started, scope, since_s, logged)
+
+    def _is_deadlocked(self) -> bool:
+        """Leaves out the locks that will be released by themselves, and then those that only
+        wait for these, until the rest wait for each other."""
+        uses = {self, *_outlasting}
+        while self._only_waits_for(groups := {use.request.group for use in uses}):
+            if uses == (blocked := {use for use in uses if use._only_waits_for(groups)}):
+                return True
+            uses = blocked
+        return False
+
+    def _only_waits_for(self, groups: set[str]) -> bool:
+        """Whether something of the block is left, and none of it can go on without these locks."""
+        if self.scope is None or not (running := self.scope.running()):
+            return False
+        blocked = deadlocks.waiting(self.scope, _waiters, self.request.group)
+        blocked |= deadlocks.queued(running, _waiters, groups)
+        if self._has_waited_long:
+            blocked = deadlocks.with_ancestors(self.scope, blocked)
+        return all(item.started in blocked for item in running)
 
     def _end_children(self, released: Future[None], since_s: float) -> None:
         """At exit, in the main thread. Like a member's, they get the release timeout."""
