@@ -11,9 +11,11 @@ import argparse
 import json
 import os
 import signal
+import sqlite3
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -32,9 +34,10 @@ class Ledger:
 
     def __init__(self, path: Path) -> None:
         self._guard = SQLiteGuard(path, f"{GROUP}/0", timeout_ms=10_000)
+        with suppress(sqlite3.OperationalError):  # It does not wait for a gateway that starts too.
+            self._guard.connection.execute("PRAGMA journal_mode = WAL")
         self._guard.connection.executescript(
             """
-            PRAGMA journal_mode = WAL;
             CREATE TABLE IF NOT EXISTS payments (
                 id TEXT PRIMARY KEY, amount INTEGER, gateway TEXT, term INTEGER
             );

@@ -18,7 +18,6 @@ from coord.fencing.sqlite import SQLiteGuard
 
 GROUP = "workers"
 TABLES = """
-PRAGMA journal_mode = WAL;
 CREATE TABLE IF NOT EXISTS jobs (id TEXT PRIMARY KEY, account TEXT, slot INTEGER, worker TEXT);
 CREATE TABLE IF NOT EXISTS runs (job TEXT, worker TEXT, term INTEGER);
 """
@@ -32,6 +31,8 @@ class Jobs:
         self._file = file
         self._guards: dict[int, SQLiteGuard] = {}
         with closing(sqlite3.connect(file)) as database:
+            with suppress(sqlite3.OperationalError):  # It does not wait for other workers.
+                database.execute("PRAGMA journal_mode = WAL")
             database.executescript(TABLES)
 
     def run_next(self, slot: int, term: int, worker: str) -> bool:

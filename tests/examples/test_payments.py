@@ -3,6 +3,7 @@
 import asyncio
 import json
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 import coord
 from examples.payments import demo
 from examples.payments.customers import post
+from examples.payments.gateway import Ledger
+from examples.workers.worker import Jobs
 from tools.harness.payments import PaymentService
 
 pytestmark = pytest.mark.slow
@@ -23,6 +26,13 @@ async def wait_for_payments(service: PaymentService, more: int = 20) -> None:
     async with asyncio.timeout(TIMEOUT_S):
         while len(service.acknowledged) < enough:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize("store", [Ledger, Jobs])
+def test_several_programs_create_their_shared_file_at_once(store, tmp_path):
+    with ThreadPoolExecutor(4) as pool:
+        for number in range(30):
+            assert all(pool.map(store, [tmp_path / f"{number}.db"] * 4))
 
 
 async def test_payments_continue_after_the_leader_and_the_primary_are_killed(
