@@ -116,8 +116,9 @@ async def test_a_host_clock_that_keeps_failing_is_reported_until_it_works_again(
         async def shows(clock):
             if clock == "rtc":
                 (agents.folder / "rtc").write_text(f"{next(seconds)}\n")
-            found = await admin(nodes, "GetGroup", admin_pb2.GetGroupRequest(name=agents.group))
-            return next((one for one in found.group.members if one.host_clock == clock), None)
+            groups = (await admin(nodes, "ListGroups", admin_pb2.ListGroupsRequest())).groups
+            own = (one for group in groups if group.name == agents.group for one in group.members)
+            return next((one for one in own if one.host_clock == clock), None)
 
         member = await start_guest(agents, "-c", SDK_MEMBER, agents.group)
         assert "it stands still" in (await eventually(lambda: shows("none"))).warnings[0]

@@ -62,7 +62,7 @@ def test_an_empty_member_gives_the_role_to_one_whose_server_has_not_started(clus
     empty.start()
     for host in (primary, empty):
         wait_for(lambda host=host: host.name in cluster.coordctl("status", "-o", "json").stdout)
-    cluster.coordctl("failover", GROUP, "--to", empty.name, "--yes")
+    cluster.coordctl("failover", GROUP, "--to", empty.name, "--yes", "--timeout", "5s")
     wait_until_refused(empty, "existing database")
     cluster.coordctl("resume", GROUP)
     assert cluster.primary() is primary
