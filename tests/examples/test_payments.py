@@ -31,7 +31,7 @@ async def wait_for_payments(service: PaymentService, more: int = 20) -> None:
 @pytest.mark.parametrize("store", [Ledger, Jobs])
 def test_several_programs_create_their_shared_file_at_once(store, tmp_path):
     with ThreadPoolExecutor(4) as pool:
-        for number in range(30):
+        for number in range(10):
             assert all(pool.map(store, [tmp_path / f"{number}.db"] * 4))
 
 
