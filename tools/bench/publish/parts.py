@@ -71,7 +71,8 @@ STAGES = (
     (Part("idle", "idle --quick", 15),),
     (Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),),
     (Part("recovery", f"recovery --peers etcd --only {FAULTS}", 650, "--members 60"),),
-    (Part("starved", "recovery --peers etcd --only starved --rounds 5", 2000, "--rounds 1"),),
+    (Part("starved", "recovery --only starved --rounds 5", 2000, "--rounds 1"),),
+    (Part("starved-etcd", "recovery --peers etcd --only starved", 1000),),
     (Part("growth", "growth", 70),),
 )
 """The stages run one after another. Parts share a stage only if they mostly wait."""

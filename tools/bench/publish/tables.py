@@ -227,6 +227,8 @@ def format_overload(records: Records) -> str:
 
 def format_recovery(records: Records, part: str = "recovery") -> str:
     results = get(records, part)
+    if results and (etcd := get(records, f"{part}-etcd", "starved", "etcd")):
+        results = results | {"starved": results["starved"] | {"etcd": etcd}}
     return recovery.format_table(results) if results else f"{part.title()}: {MISSING}."
 
 
