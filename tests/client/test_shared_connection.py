@@ -1,6 +1,7 @@
 """coord.client.shared_connection: members share one stream and keep separate leases."""
 
 import asyncio
+from collections.abc import Container
 from contextlib import AsyncExitStack
 
 import pytest
@@ -14,6 +15,8 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 NAMES = [f"m{number}" for number in range(20)]
+FEW_STREAMS = range(1, 6)
+"""After a late answer, members try a further shared stream, and some stay on it."""
 
 
 class InOrder(SystemRandomSource):
@@ -45,7 +48,7 @@ def test_twenty_members_heartbeat_in_few_messages() -> None:
             await until(lambda: cluster.count("beats") >= 30)
             sizes = [len(message.beats) for _, kind, message in cluster.received if kind == "beats"]
             assert sum(sizes) / len(sizes) > 1.5
-            assert len({id(shared) for shared in cluster.streams.values()}) == 1
+            assert len({id(shared) for shared in cluster.streams.values()}) in FEW_STREAMS
 
     run(scenario)
 
@@ -104,25 +107,25 @@ def test_only_a_rejection_splits_the_shared_stream() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
-            await join_all(connection, stack)
+            members = (await join_all(connection, stack)).values()
+            paths = [member._require_runner()._streams._paths for member in members]
 
-            async def end_streams(error: CoordError, expected: int) -> None:
-                for shared in list(connection._streams.values()):
+            async def end_streams(error: CoordError, expected: Container[int]) -> None:
+                for shared in {path.stream._shared for one in paths for path in one.all()}:
                     shared.stream.close()
                     shared._handle_end(shared.stream, error)
                 cluster.received.clear()
                 cluster.streams.clear()
-                # On a busy machine, some members briefly hedge on a stream of their own.
                 await until(
                     lambda: (
                         len(cluster.streams) == len(NAMES)
-                        and len(set(cluster.streams.values())) == expected
+                        and len(set(cluster.streams.values())) in expected
                     )
                 )
 
             # gRPC sometimes reports this when a node's process is killed.
-            await end_streams(CoordError("Internal error from Core"), 1)
-            await end_streams(InvalidArgument("a heartbeat's numbers"), len(NAMES))
+            await end_streams(CoordError("Internal error from Core"), FEW_STREAMS)
+            await end_streams(InvalidArgument("a heartbeat's numbers"), [len(NAMES)])
 
     run(scenario)
 

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from coord.agent.drivers.postgres.standby import SLOT_SYNC, SLOTS_CYCLE_MS
+from coord.agent.drivers.flags import Flag
+from coord.agent.drivers.postgres.standby import SLOTS_CYCLE_MS
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import wait_for
 
@@ -35,7 +36,7 @@ def test_the_copy_of_the_last_failover_slot_is_dropped_with_it(cluster):
     time.sleep(2 * SLOTS_CYCLE_MS / 1000)
     os.kill(worker, signal.SIGCONT)
     wait_for(lambda: not b.value(copied), "the copy is dropped", timeout=20)
-    wait_for(lambda: not (b.data / SLOT_SYNC).exists())
+    wait_for(lambda: not (b.data / Flag.SLOT_SYNC.value).exists())
 
 
 @pytest.mark.databases(matrix=["postgres"])

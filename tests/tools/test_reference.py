@@ -59,7 +59,7 @@ def test_a_new_route_or_method_needs_a_description(monkeypatch):
     routes = JsonApi.routes
 
     def with_delete(api):
-        return [*routes(api), web.delete("/v1/groups", api._groups)]
+        return [*routes(api), web.delete("/v1/groups", api._group)]
 
     monkeypatch.setattr(JsonApi, "routes", with_delete)
     with pytest.raises(Outdated, match="describe the route DELETE /v1/groups"):
