@@ -9,7 +9,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.api.v1 import discovery_pb2
 from coord.errors import ConfigError
-from coord.server.member.outbox import Outbox
+from tests.support.objects import new_objects
 from tests.support.waiting import until
 
 
@@ -22,10 +22,7 @@ async def test_a_port_in_use_is_a_configuration_error(serving: Any) -> None:
 
 async def test_an_ended_stream_is_freed_without_the_garbage_collector(serving: Any) -> None:
     """Nodes run for years and rarely collect old objects, so a reference cycle would be a leak."""
-
-    def outboxes() -> list[object]:
-        return [one for one in gc.get_objects() if isinstance(one, Outbox)]
-
+    outboxes = new_objects("Outbox")
     async with serving() as env:
         env.node.create("payments")
         stream = env.connect()

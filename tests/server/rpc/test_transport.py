@@ -10,6 +10,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.server.rpc.transport import CALLS_PER_CONNECTION, HEADERS_MAX
+from tests.support.objects import new_objects
 from tests.support.server.calls import code
 from tests.support.waiting import until
 
@@ -59,10 +60,7 @@ async def test_the_server_announces_its_limits_on_streams_and_unread_bytes(servi
 @pytest.mark.parametrize("group", ["payments", "unknown"])
 async def test_an_ended_call_is_freed_without_the_garbage_collector(serving, group):
     """A node rarely collects old objects, and a stream is old when it ends."""
-
-    def calls():
-        return [one for one in gc.get_objects() if type(one).__name__ == "_ServicerContext"]
-
+    calls = new_objects("_ServicerContext")
     async with serving() as env:
         env.node.create("payments")
         gc.collect()
