@@ -103,10 +103,9 @@ class HAProxy:
         for name in (ADMIN_SOCKET, OCCUPY_SOCKET, FULL_SOCKET, CANCEL_SOCKET):
             (state / name).unlink(missing_ok=True)
         self._copy_certificates()
-        binds = [f"fd@{listener}" for listener in self._listeners]
         refusing = self._files.enter_context(socket.socket())
         refusing.bind(("127.0.0.1", 0))
-        config = render_config(settings, binds, join_address(*refusing.getsockname()))
+        config = render_config(settings, self._listeners, join_address(*refusing.getsockname()))
         for name, text in {
             CONFIG_FILE: config,
             NAMES_FILE: "",

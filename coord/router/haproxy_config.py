@@ -64,8 +64,8 @@ _BACKEND: Final = f"backend {BACKEND}"
 Sections = defaultdict[str, list[str]]
 
 
-def render_config(settings: RouterSettings, binds: Sequence[str], refusing: str) -> str:
-    """`binds` are addresses in HAProxy's syntax, and `refusing` is that of the server `first`.
+def render_config(settings: RouterSettings, listeners: Sequence[int], refusing: str) -> str:
+    """`listeners` are file descriptors, and `refusing` is the address of the server `first`.
     Paths are relative to the state directory."""
     connect_ms = TLS_CONNECT_TIMEOUT_MS if settings.member_ca else CONNECT_TIMEOUT_MS
     listen = " proto h2" if settings.protocol == "grpc" else ""
@@ -75,7 +75,8 @@ def render_config(settings: RouterSettings, binds: Sequence[str], refusing: str)
     sections["global"] = [
         # With one thread, an admin command never runs while a request is being admitted.
         "nbthread 1",
-        f"maxconn {settings.max_connections + 1}",
+        # HAProxy derives the highest descriptor that it accepts from this.
+        f"maxconn {max([settings.max_connections + 1, *listeners])}",
         "no strict-limits",
         f"stats socket unix@{ADMIN_SOCKET} mode 600 level admin",
     ]
@@ -91,7 +92,7 @@ def render_config(settings: RouterSettings, binds: Sequence[str], refusing: str)
         ),
     ]
     sections[_FRONTEND] = [
-        *(f"bind {address}{listen}" for address in binds),
+        *(f"bind fd@{listener}{listen}" for listener in listeners),
         f"maxconn {settings.max_connections}",
         f"default_backend {BACKEND}",
     ]

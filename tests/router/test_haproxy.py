@@ -1,6 +1,7 @@
 """How a real HAProxy holds, drains and retries under the router's commands."""
 
 import asyncio
+import fcntl
 import os
 import signal
 import socket
@@ -13,6 +14,7 @@ from coord.router import haproxy
 from coord.router.haproxy_config import CANCEL_CODE
 from coord.router.idle import count_idle
 from coord.router.proxy import Server
+from coord.router.settings import RouterSettings
 from tests.support.router import (
     Caller,
     Service,
@@ -157,6 +159,19 @@ async def test_the_hold_is_limited_in_number(start, port, services):
     await proxy.send_to(services[0].server)
     assert await asyncio.gather(*held) == ["a"] * 9
     caller.close()
+
+
+async def test_a_low_limit_works_in_a_router_with_many_open_files(tmp_path, listener, services):
+    port = listener.getsockname()[1]
+    settings = RouterSettings(group="g", host="", port=0, id="r", state=tmp_path, max_connections=2)
+    with socket.socket(fileno=fcntl.fcntl(listener, fcntl.F_DUPFD_CLOEXEC, 500)) as copy:
+        proxy = haproxy.HAProxy(settings, [copy])
+        try:
+            await proxy.start()
+            await proxy.send_to(services[0].server)
+            assert await post(port) == "a"
+        finally:
+            await proxy.stop()
 
 
 async def test_a_caller_that_shuts_down_its_sending_side_gets_its_answer(start, port, services):
