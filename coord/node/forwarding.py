@@ -6,6 +6,7 @@ outside Raft. On the leader, the server's handler (see `Coordinator.serve_calls`
 
 import asyncio
 import logging
+import zlib
 from collections.abc import Awaitable, Callable
 
 from coord.core.ids import NodeName
@@ -19,6 +20,7 @@ from coord.errors import (
     error_from_name,
 )
 from coord.store.v1 import peer_pb2
+from coord.wire.warnings import without_details
 
 log = logging.getLogger("coord.node")
 
@@ -40,7 +42,7 @@ class Forwarder:
         self.handler: Handler | None = None
         self._send = send
         self._leading = leading
-        self._in_flight: dict[int, tuple[NodeName, asyncio.Future[bytes]]] = {}
+        self._in_flight: dict[int, tuple[NodeName, asyncio.Future[peer_pb2.Answered]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
 
     async def serve(self, method: str, request: bytes, actor: str, timeout_ms: int) -> bytes:
@@ -59,19 +61,27 @@ class Forwarder:
     ) -> bytes:
         """Sends the call and waits for the response. `timeout_ms` limits only the leader's work:
         cancel to give up."""
-        waiter: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        waiter: asyncio.Future[peer_pb2.Answered] = asyncio.get_running_loop().create_future()
         self._in_flight[call_id] = (leader, waiter)
         call = peer_pb2.Call(
-            id=call_id, method=method, request=request, actor=actor, timeout_ms=timeout_ms
+            id=call_id,
+            method=method,
+            request=request,
+            actor=actor,
+            timeout_ms=timeout_ms,
+            accepts_compressed=True,
         )
         try:
             if not self._send(leader, peer_pb2.Talk(call=call)):
                 raise Unavailable(
                     f"the leader '{leader}' is not reachable from this node", leader=leader
                 )
-            return await waiter
+            answer = await waiter
         finally:
             self._in_flight.pop(call_id, None)
+        if answer.compressed:
+            return await asyncio.to_thread(zlib.decompress, answer.response)
+        return answer.response
 
     def on_disconnect(self, peer: NodeName) -> None:
         """Fails the calls that are waiting for this peer with OutcomeUnknown."""
@@ -90,7 +100,7 @@ class Forwarder:
             error.facts.update(answer.facts)
             waiter.set_exception(correct_legacy_error(error))
         else:
-            waiter.set_result(answer.response)
+            waiter.set_result(answer)
 
     def handle_call(self, peer: NodeName, call: peer_pb2.Call) -> None:
         """Serves a peer's call in a new task."""
@@ -106,20 +116,27 @@ class Forwarder:
     async def _serve_peer(self, peer: NodeName, call: peer_pb2.Call) -> None:
         answer = peer_pb2.Answered(id=call.id)
         try:
-            answer.response = await self.serve(
-                call.method, call.request, call.actor, call.timeout_ms
-            )
+            reply = await self.serve(call.method, call.request, call.actor, call.timeout_ms)
+            if len(reply) > REPLY_BYTES_MAX:
+                reply, answer.compressed = await asyncio.to_thread(_shrink, call, reply)
+            answer.response = reply
         except CoordError as error:
             answer.error, answer.message = type(error).__name__, error.message
             answer.facts.update(error.facts)
         except Exception:
             log.exception("a forwarded call failed", extra={"method": call.method})
             answer.error, answer.message = "CoordError", f"{call.method} failed on the leader"
-        if len(answer.response) > REPLY_BYTES_MAX:
-            why = "the leader's reply is too large to forward; connect to the leader itself"
-            answer = peer_pb2.Answered(id=call.id, error="Unavailable", message=why)
         self._send(peer, peer_pb2.Talk(answered=answer))
 
     def close(self) -> None:
         for task in self._serving:
             task.cancel()
+
+
+def _shrink(call: peer_pb2.Call, reply: bytes) -> tuple[bytes, bool]:
+    """A form of the reply that fits into a message, and whether it is compressed."""
+    if call.accepts_compressed and len(packed := zlib.compress(reply, 1)) <= REPLY_BYTES_MAX:
+        return packed, True
+    if len(plain := without_details(call.method, reply)) <= REPLY_BYTES_MAX:
+        return plain, False
+    raise Unavailable("the leader's reply is too large to forward; connect to the leader itself")

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from coord.api.v1 import types_pb2
+from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.warnings import ClusterCode, DatabaseCode, GroupCode, MemberCode, StatusWarning
 
 _RELEASED_TEXTS: Final = {
@@ -21,6 +21,12 @@ _RELEASED_TEXTS: Final = {
     DatabaseCode.WAL_KEPT: "it keeps WAL",
 }
 """How the warnings of released agents begin, and those of nodes that coord itself acts on."""
+_RESPONSES: Final[Mapping[str, Any]] = {
+    "GetStatus": admin_pb2.GetStatusResponse,
+    "GetGroup": admin_pb2.GetGroupResponse,
+    "ListGroups": admin_pb2.ListGroupsResponse,
+    "ListMembers": discovery_pb2.ListMembersResponse,
+}
 
 
 def add_warnings(target: Any, warnings: Iterable[StatusWarning], **subjects: str) -> None:
@@ -50,10 +56,26 @@ def add_missing_details(message: Any) -> None:
         warnings = list(warnings_of(message))
         del message.warnings[:], message.warning_details[:]
         add_warnings(message, warnings)
-    for part in (*getattr(message, "groups", ()), *getattr(message, "members", ())):
+    for part in _parts(message):
         add_missing_details(part)
+
+
+def without_details(method: str, reply: bytes) -> bytes:
+    """A serialized response with its warnings as release 0.2.0 sends them, in half the space."""
+    if method not in _RESPONSES:
+        return reply
+    pending = [response := _RESPONSES[method].FromString(reply)]
+    while pending:
+        if hasattr(part := pending.pop(), "warning_details"):
+            del part.warning_details[:]
+        pending += _parts(part)
+    return bytes(response.SerializeToString())
+
+
+def _parts(message: Any) -> Iterator[Any]:
+    yield from (*getattr(message, "groups", ()), *getattr(message, "members", ()))
     if hasattr(message, "group"):
-        add_missing_details(message.group)
+        yield message.group
 
 
 def _parse_released(text: str, source: Any, groups: Mapping[str, types_pb2.Group]) -> StatusWarning:

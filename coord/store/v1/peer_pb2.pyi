@@ -382,21 +382,23 @@ class Held(_message.Message):
     def __init__(self, round: _Optional[int] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ...) -> None: ...
 
 class Call(_message.Message):
-    __slots__ = ("id", "method", "request", "actor", "timeout_ms")
+    __slots__ = ("id", "method", "request", "actor", "timeout_ms", "accepts_compressed")
     ID_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     id: int
     method: str
     request: bytes
     actor: str
     timeout_ms: int
-    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., request: _Optional[bytes] = ..., actor: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    accepts_compressed: bool
+    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., request: _Optional[bytes] = ..., actor: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., accepts_compressed: bool = ...) -> None: ...
 
 class Answered(_message.Message):
-    __slots__ = ("id", "response", "error", "message", "facts")
+    __slots__ = ("id", "response", "error", "message", "facts", "compressed")
     class FactsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -409,12 +411,14 @@ class Answered(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FACTS_FIELD_NUMBER: _ClassVar[int]
+    COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     id: int
     response: bytes
     error: str
     message: str
     facts: _containers.ScalarMap[str, str]
-    def __init__(self, id: _Optional[int] = ..., response: _Optional[bytes] = ..., error: _Optional[str] = ..., message: _Optional[str] = ..., facts: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    compressed: bool
+    def __init__(self, id: _Optional[int] = ..., response: _Optional[bytes] = ..., error: _Optional[str] = ..., message: _Optional[str] = ..., facts: _Optional[_Mapping[str, str]] = ..., compressed: bool = ...) -> None: ...
 
 class Drill(_message.Message):
     __slots__ = ("handle", "kind", "duration_ms", "drill_id")
