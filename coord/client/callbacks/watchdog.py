@@ -86,7 +86,6 @@ def exit_with_children(status: int) -> NoReturn:
 class _Times:
     checked_s: float
     due_s: float = 0
-    requested: bool = False
 
 
 class CallbackWatchdog:
@@ -99,12 +98,16 @@ class CallbackWatchdog:
 
     def _reset(self) -> None:
         self._watched: dict[Watched, _Times] = {}
+        self._requested: set[Watched] = set()
+        self._due: dict[float, set[Watched]] = {}
+        """By the time of their next check, so that a frequent one does not visit all others."""
         self._changed = threading.Event()
         self._started = threading.Lock()
 
     def watch(self, watched: Watched) -> None:
         """Checks it now, and from then on as it asks."""
-        self._watched.setdefault(watched, _Times(monotonic_s())).requested = True
+        self._watched.setdefault(watched, _Times(monotonic_s()))
+        self._requested.add(watched)
         self._changed.set()
         if self._started.acquire(blocking=False):
             try:
@@ -113,7 +116,8 @@ class CallbackWatchdog:
                 self._started.release()
 
     def forget(self, watched: Watched) -> None:
-        self._watched.pop(watched, None)
+        if times := self._watched.pop(watched, None):
+            self._due.get(times.due_s, set()).discard(watched)
 
     def processes(self) -> list[Process]:
         return [process for watched in self._watched.copy() for process in watched.processes()]
@@ -127,12 +131,16 @@ class CallbackWatchdog:
 
     def _check_all(self) -> float | None:
         """Returns when the next check is due."""
-        now_s, all_watched = monotonic_s(), self._watched.copy()
-        for watched, times in all_watched.items():
-            if not times.requested and now_s < times.due_s:
+        now_s, due = monotonic_s(), self._requested.copy()
+        self._requested -= due
+        for at_s in [at_s for at_s, waiting in self._due.items() if at_s <= now_s or not waiting]:
+            due |= self._due.pop(at_s)
+        for watched in due:
+            if (times := self._watched.get(watched)) is None:
                 continue
+            self._due.get(times.due_s, set()).discard(watched)
             elapsed_ms = min(round((now_s - times.checked_s) * 1000), ELAPSED_MAX_MS)
-            times.requested, times.checked_s = False, now_s
+            times.checked_s = now_s
             try:
                 wait_ms = watched.check(elapsed_ms)
             except Exception:  # The thread has to survive, for example a lack of memory.
@@ -144,7 +152,8 @@ class CallbackWatchdog:
                 times.due_s = now_s + wait_ms / 1000
                 if wait_ms > 1000 * ALIGN_S:
                     times.due_s -= times.due_s % ALIGN_S
-        return min((times.due_s for times in all_watched.values()), default=None)
+                self._due.setdefault(times.due_s, set()).add(watched)
+        return min(self._due, default=None)
 
 
 watchdog = CallbackWatchdog()
