@@ -162,4 +162,5 @@ def check_slot(group: Group, slot: int) -> None:
             f"group '{group.name}' has slots 0 to {len(group.slots) - 1}, not {slot}",
             group=group.name,
             slot=slot,
+            slots=len(group.slots),
         )

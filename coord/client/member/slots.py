@@ -87,8 +87,8 @@ class SlotCount:
         self._changes.notify()
 
     async def _read(self) -> int:
-        """Nodes of every release name the last slot when they are asked for one beyond it. Any
-        other answer rules out no slot."""
+        """A node that is asked for a slot beyond the last gives their number, an older one only
+        in its message. Any other answer rules out no slot."""
         pool = self._pool
         request = discovery_pb2.GetPrimaryRequest(
             group=self._group, slot=UINT32_MAX, consistency=discovery_pb2.CONSISTENCY_LINEARIZABLE
@@ -105,6 +105,8 @@ class SlotCount:
                 await asyncio.sleep(RETRY_S)
                 continue
             except CoordError as error:
+                if "slots" in error.facts:
+                    return int(error.facts["slots"])
                 if last := re.search(r"has slots 0 to (\d+)", error.message):
                     return int(last[1]) + 1
             return UINT32_MAX + 1
