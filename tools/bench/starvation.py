@@ -18,6 +18,8 @@ TOLERANCE = 5
 often, so that the load no longer shows what they ask for."""
 REMOVALS_MAX = 5
 """After that many, any load above the target is accepted."""
+NOISE = 0.2
+"""Two measurements on a shared host may differ by this share. Full corrections would overshoot."""
 MEASURE_S = 4
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
@@ -53,7 +55,9 @@ async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int
         if members.lost > lost or (used >= percent and (not_above or removals >= REMOVALS_MAX)):
             break
         removals += used > percent
-        growth = min(2, (percent + TOLERANCE / 3) / max(used, 1) - 1)
+        growth = min(2, (percent + TOLERANCE / 2) / max(used, 1) - 1)
+        if abs(growth) < NOISE:
+            growth /= 2
         # A join costs as much as 30 heartbeats, and must not itself cause an overload.
         await members.add(round(members.count * growth), JOINING_PER_S / (3 if used > 55 else 1))
     return used
