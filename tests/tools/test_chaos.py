@@ -66,7 +66,8 @@ def run_with_fake_agent(tmp_path, script, *options):
 
 @pytest.mark.slow
 def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
-    done = run_campaign("--minutes=0.5", "--skip=failsafe", "--keep")
+    """With the start and the recovery. CI has a longer run in its place."""
+    done = run_campaign("--minutes=0.2", "--skip=failsafe", "--keep")
     assert done.returncode == CLEAN, done.stdout + done.stderr
     folder = Path(re.search(r"logs are in (.+)", done.stderr)[1])
     verification = (folder / "coordctl.log").read_text()
