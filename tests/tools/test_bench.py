@@ -44,23 +44,7 @@ async def test_a_role_lost_with_the_leader_is_detected() -> None:
 
 
 @pytest.mark.slow
-async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
-    plan = Plan(members=6, streams=3, seconds=0, lease_ms=3000)
-    settings = '[[group]]\nname = "group-0"\n'
-    async with start_cluster(settings=settings) as cluster, AsyncExitStack() as stack:
-        reports = await start_generators(cluster, plan, "coord", stack)
-
-        async def until(held: int, lost: int) -> None:
-            await eventually(lambda: (reports.held.total(), reports.lost.total()) == (held, lost))
-
-        await until(held=6, lost=0)
-        for node in cluster.running:
-            node.process.send_signal(signal.SIGSTOP)
-        await until(held=0, lost=6)
-
-
-@pytest.mark.slow
-async def test_members_resume_on_another_node() -> None:
+async def test_members_resume_on_another_node_and_count_as_lost_when_none_answers() -> None:
     plan = Plan(members=6, streams=3, seconds=0, lease_ms=6000)
     settings = '[[group]]\nname = "group-0"\nlease = "6s"\n'
     async with start_cluster(settings=settings) as cluster, AsyncExitStack() as stack:
@@ -74,6 +58,10 @@ async def test_members_resume_on_another_node() -> None:
                 await asyncio.sleep(0.05)
         assert (reports.held.total(), reports.lost) == (6, {})
         assert reports.reconnects.total() > 0
+
+        for node in cluster.running:
+            node.process.send_signal(signal.SIGSTOP)
+        await eventually(lambda: (reports.held.total(), reports.lost.total()) == (0, 6))
 
 
 @pytest.mark.slow
