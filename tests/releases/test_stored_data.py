@@ -21,7 +21,7 @@ from tests.support.releases.installations import (
     run_from,
     succeeds,
 )
-from tests.support.releases.recordings import releases_below
+from tests.support.releases.recordings import RELEASES, releases_below
 
 pytestmark = pytest.mark.slow
 
@@ -61,16 +61,14 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         assert await feature_level(cluster) == FEATURE_LEVEL
 
 
-@releases_below(FEATURE_LEVEL)
 @pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
-async def test_the_previous_release_refuses_data_of_a_higher_level(
-    tmp_path, previous_release, stored_in
-):
+async def test_earlier_releases_refuse_data_of_a_higher_level(tmp_path, stored_in):
+    older = [one.unpack(tmp_path / one.commit) for one in RELEASES if one.level < FEATURE_LEVEL]
     cluster = LocalCluster(tmp_path / "c", nodes=1)
     text = cluster.config.read_text()
     cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
     node, snapshot = cluster.nodes["n1"], cluster.folder / "data/n1/snapshot"
-    async with asyncio.timeout(60), cluster:
+    async with asyncio.timeout(100), cluster:
         await reaches_level(cluster, FEATURE_LEVEL)
         async with grpc.aio.insecure_channel(node.api) as channel:
             admin, count = admin_pb2_grpc.AdminServiceStub(channel), 0
@@ -79,10 +77,13 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
                 await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=f"g{count}"))
         await cluster.kill("n1")
 
-        node.place = run_from(previous_release)
-        await cluster.start("n1")
-        assert await asyncio.wait_for(node.process.wait(), 20) != 0
-        assert re.search("a newer|upgrade this node", (cluster.folder / "n1.log").read_text())
+        log = cluster.folder / "n1.log"
+        for installation in older:
+            log.unlink()
+            node.place = run_from(installation)
+            await cluster.start("n1")
+            assert await asyncio.wait_for(node.process.wait(), 20) != 0, installation
+            assert re.search("a newer|upgrade this node", log.read_text()), installation
 
         node.place = Place()
         await cluster.start("n1")
