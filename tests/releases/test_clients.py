@@ -1,6 +1,5 @@
-"""The previous release's SDK, coordctl and agent against this release."""
+"""The previous release's agent against this release. test_upgrade.py runs its SDK."""
 
-import asyncio
 import os
 import signal
 import sys
@@ -12,29 +11,13 @@ import pytest
 import coord
 from coord.daemon.local import LocalCluster
 from tests.support.agent.group import WRITER, AgentGroup
-from tests.support.releases.installations import COORDCTL, OLD_SERVICE, python, succeeds
+from tests.support.releases.installations import python, succeeds
 from tests.support.releases.recordings import RELEASES
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
-
-
-async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, previous_release):
-    async with asyncio.timeout(100), LocalCluster(tmp_path / "cluster") as cluster:
-        old = await python(previous_release, cluster, "-c", OLD_SERVICE)
-        try:
-            assert await old.stdout.readline() == b"promoted 1\n"
-            async with coord.Member("payments", "new", endpoints=cluster.endpoints) as new:
-                await succeeds(previous_release, cluster, "-c", COORDCTL, "switchover", "payments")
-                assert await old.stdout.readline() == b"demoted 1\n"
-                assert (await new.until_primary()).term == 2
-                await succeeds(previous_release, cluster, "-c", COORDCTL, "status")
-            assert await old.stdout.readline() == b"promoted 3\n"
-        finally:
-            old.kill()
-            await old.wait()
 
 
 @pytest.mark.parametrize(

@@ -11,10 +11,14 @@ from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import (
+    COORDCTL,
+    OLD_SERVICE,
     feature_level,
+    python,
     reaches_level,
     restart_node,
     run_from,
+    succeeds,
 )
 from tests.support.releases.recordings import Release, releases_below
 
@@ -23,17 +27,21 @@ pytestmark = pytest.mark.slow
 TIMEOUT_S = 60
 
 
-async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
+async def test_an_upgrade_disturbs_no_primary_and_old_clients_work_after_it(
     tmp_path: Path, release: Release, previous_release: Path
 ) -> None:
     cluster = LocalCluster(tmp_path / "cluster")
     for node in cluster.nodes.values():
         node.place = run_from(previous_release)
+    async with cluster:
+        await upgrade_under_a_primary(cluster, release)
+        await switch_over_with_old_clients(cluster, previous_release)
+
+
+async def upgrade_under_a_primary(cluster: LocalCluster, release: Release) -> None:
     demoted: list[coord.Grant] = []
-    async with (
-        cluster,
-        coord.Member("payments", "a", endpoints=cluster.endpoints, on_demote=demoted.append) as a,
-    ):
+    member = coord.Member("payments", "a", endpoints=cluster.endpoints, on_demote=demoted.append)
+    async with member as a:
         term = (await a.until_primary()).term
         await reaches_level(cluster, release.level_in_state)
         for name in cluster.nodes:
@@ -47,6 +55,22 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
         async with coord.Member("payments", "b", endpoints=cluster.endpoints):
             await coordctl(cluster, "switchover", "payments", "--to", "b")
             assert not a.is_primary()
+
+
+async def switch_over_with_old_clients(cluster: LocalCluster, installation: Path) -> None:
+    old = await python(installation, cluster, "-c", OLD_SERVICE)
+    try:
+        async with asyncio.timeout(100):
+            term = int((await old.stdout.readline()).removeprefix(b"promoted "))
+            async with coord.Member("payments", "new", endpoints=cluster.endpoints) as new:
+                await succeeds(installation, cluster, "-c", COORDCTL, "switchover", "payments")
+                assert await old.stdout.readline() == b"demoted %d\n" % term
+                assert (await new.until_primary()).term == term + 1
+                await succeeds(installation, cluster, "-c", COORDCTL, "status")
+            assert await old.stdout.readline() == b"promoted %d\n" % (term + 2)
+    finally:
+        old.kill()
+        await old.wait()
 
 
 @releases_below(3)
