@@ -58,7 +58,7 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
                 assert after["agent"] != replaced["agent"]
             # The program outlives the last deadline that the old agent gave its guardian.
             beyond_ns = hosts.entries()[-1][2] + 7 * 10**9
-            await eventually(lambda: hosts.entries()[-1][2] > beyond_ns)
+            await eventually(lambda: hosts.entries()[-1][2] > beyond_ns, interval_s=0.25)
             assert {entry[:2] for entry in hosts.entries()} == {(before["term"], before["pid"])}
 
             if fault == "frozen agent":
@@ -66,7 +66,7 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
             else:
                 a.process.terminate()
             try:
-                await eventually(lambda: hosts.entries()[-1][0] > before["term"])
+                await eventually(lambda: hosts.entries()[-1][0] > before["term"], interval_s=0.25)
             finally:
                 with suppress(ProcessLookupError):
                     os.kill(after["agent"], signal.SIGCONT)
