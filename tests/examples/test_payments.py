@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.daemon.local import LocalCluster
 from examples.payments import demo
 from examples.payments.customers import post
 from examples.payments.gateway import Ledger
 from examples.workers.worker import Jobs
-from tools.harness.payments import PaymentService
+from tools.harness.payments import SETTINGS, PaymentService
 
 pytestmark = pytest.mark.slow
 
@@ -58,8 +59,9 @@ async def test_payments_continue_after_the_leader_and_the_primary_are_killed(
 
 
 async def test_a_gateway_frozen_past_its_lease_refuses_payments(tmp_path: Path) -> None:
+    cluster = LocalCluster(tmp_path / "coord", nodes=1, settings=SETTINGS)
     async with (
-        PaymentService(tmp_path) as service,
+        PaymentService(tmp_path, cluster) as service,
         coord.Client(service.cluster.endpoints) as client,
     ):
         old, primary = await service.wait_for_primary(), await client.primary("payments")
