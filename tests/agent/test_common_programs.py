@@ -196,7 +196,8 @@ async def test_a_program_loses_no_work_to_the_agent(name, tmp_path, monkeypatch)
         before = await first.until(serving=True)
         second = await service.start("b", program.tables(service, "b"))
 
-        await program.overload(service)
+        if name != "wrapper":  # It starts gunicorn, which has its own case.
+            await program.overload(service)
         after = await first.until(serving=True)
         assert (after["pid"], after["term"]) == (before["pid"], before["term"])
         await program.check_data(service)
