@@ -16,6 +16,7 @@ from coord.agent.health.checks import Checks
 from coord.agent.process import procfs
 from coord.agent.settings import About, Check, CheckKind
 from coord.system.process import process_stat
+from tests.support.agent.group import MEDIUM
 from tests.support.cluster.coordctl import invoke_coordctl
 from tools.polling import eventually
 
@@ -223,7 +224,7 @@ async def test_operators_are_told_of_a_slow_program_which_keeps_serving(agent_gr
     busy = tmp_path / "busy"
     command = f"sh -c 'while test -e {busy}; do sleep 0.1; done'"
     settings = f'[[check]]\nkind = "command"\ncommand = "{command}"\nfall = 1\n'
-    async with agent_group() as agents:
+    async with agent_group(MEDIUM) as agents:
 
         async def is_reported():
             show = await invoke_coordctl(agents, f"group show {agents.group}")

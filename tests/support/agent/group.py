@@ -137,8 +137,10 @@ class AgentGroup:
                 await agent.process.wait()
 
 
-SHORT, LONG = "2s", "60s"
-GROUPS = 48
+LEASES = SHORT, LONG, MEDIUM = "2s", "60s", "15s"
+"""MEDIUM is for tests that wait for a periodic heartbeat."""
+GROUPS = 20
+"""For each lease. Every test file has its own cluster."""
 
 
 class SharedCluster:
@@ -147,14 +149,14 @@ class SharedCluster:
     def __init__(self, folder: Path) -> None:
         groups = "".join(
             f'[[group]]\nname = "{lease}-{number}"\nlease = "{lease}"\n'
-            for lease in (SHORT, LONG)
+            for lease in LEASES
             for number in range(GROUPS)
         )
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
         self._cluster = LocalCluster(folder, nodes=1, settings=groups)
-        self._free = {lease: iter(range(GROUPS)) for lease in (SHORT, LONG)}
+        self._free = {lease: iter(range(GROUPS)) for lease in LEASES}
         self.run(self._cluster.__aenter__())
         self.endpoints = self._cluster.endpoints
 
