@@ -4,6 +4,7 @@ import json
 import os
 import re
 from dataclasses import replace
+from functools import cache
 
 import pytest
 from cryptography import x509
@@ -88,6 +89,7 @@ def deployed(tmp_path_factory):
         patch.setattr(steps, "REPORT_S", 0.5)
         patch.setattr(steps, "CHECKS_S", 1)
         patch.setattr(session, "measure", measure_as_slow)
+        patch.setattr(package, "build_package", cache(package.build_package))
         try:
             site = Site(directory, hosts)
             site.plan = site.run("deploy --dry-run")
@@ -170,7 +172,11 @@ def newer_coordctl(site):
 def test_an_upgrade_waits_for_a_majority_continues_and_moves_no_primary(site, newer_coordctl):
     before, starts, hosts = site.primary(), site.agent_starts(), site.hosts
     hosts.systemctl("n3", "stop", "coordd@n3.service")
-    wait_for(lambda: '"unreachable"' in site.run("status -o json"), ignoring=AssertionError)
+    wait_for(
+        lambda: '"unreachable"' in site.run("status -o json"),
+        ignoring=AssertionError,
+        interval_s=0.25,
+    )
     output = site.run("deploy --host n1 --timeout 1s", code=1)
     assert "without n1 there would be no majority" in output
     assert hosts.take_calls() == []
@@ -196,7 +202,7 @@ def test_an_upgrade_replaces_node_certificates_that_have_expired(site, newer_coo
         site.hosts.path(host, f"/etc/coord/certs/{host}.crt").write_bytes(expiring.pem)
         site.hosts.path(host, f"/etc/coord/certs/{host}.key").write_bytes(expiring.key)
         site.hosts.systemctl(host, "reload", f"coordd@{host}.service")
-    wait_for(lambda: site.run("status", code=4), ignoring=AssertionError)
+    wait_for(lambda: site.run("status", code=4), ignoring=AssertionError, interval_s=0.25)
 
     assert site.run("deploy --timeout 40s").count("renewing the certificate") == 3
     assert len(site.hosts.take_calls("restart")) == 3
