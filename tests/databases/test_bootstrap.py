@@ -40,7 +40,7 @@ def restore(cluster, archive, target, *first, name="restore"):
 def shows(cluster, text):
     def found():
         assert not any(host.writable() for host in cluster.hosts)
-        return text in cluster.coordctl("status", "-o", "json").stdout
+        return text in cluster.status()
 
     wait_for(found, text)
 

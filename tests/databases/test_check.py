@@ -66,7 +66,7 @@ def test_a_failed_first_sql_leaves_no_database_and_a_corrected_one_runs(cluster)
     set_first_sql(cluster, f"{script}SELECT misspelt;\n")
     check(a, "first_sql fails", "misspelt")
     a.start()
-    wait_for(lambda: "misspelt" in cluster.coordctl("status", "-o", "json").stdout)
+    wait_for(lambda: "misspelt" in cluster.status())
     assert not a.writable()
     assert not list(a.data.glob("*"))
 

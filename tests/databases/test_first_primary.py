@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 def wait_until_refused(host, reason):
     def refused():
         assert not host.writable(), f"{host} was opened for writes"
-        return reason in host.cluster.coordctl("status", "-o", "json").stdout
+        return reason in host.cluster.status()
 
     wait_for(refused)
 
@@ -61,7 +61,7 @@ def test_an_empty_member_gives_the_role_to_one_whose_server_has_not_started(clus
     primary.start()
     empty.start()
     for host in (primary, empty):
-        wait_for(lambda host=host: host.name in cluster.coordctl("status", "-o", "json").stdout)
+        wait_for(lambda host=host: host.name in cluster.status())
     cluster.coordctl("failover", GROUP, "--to", empty.name, "--yes", "--timeout", "5s")
     wait_until_refused(empty, "existing database")
     cluster.coordctl("resume", GROUP)

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.matrix]
 def reboot_and_force(host):
     cluster = host.cluster
     reboot(host)
-    wait_for(lambda: f"--to {host}" in cluster.coordctl("status", "-o", "json").stdout)
+    wait_for(lambda: f"--to {host}" in cluster.status())
     with wait_for(host.connect) as session:
         # The command returns when the primary serves, for which "strict" needs a standby.
         coordctl = Path(sys.executable).with_name("coordctl"), "-e", cluster.api

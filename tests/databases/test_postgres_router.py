@@ -156,4 +156,5 @@ def test_callers_notice_no_switchover_crash_or_frozen_host(make_cluster):
 
     assert "users file" not in (cluster.dir / "router.log").read_text()
     b.sql("SET synchronous_commit = local", f"ALTER ROLE shop PASSWORD '{PASSWORD}'")
+    wait_for(lambda: "the secret of shop" in cluster.status())
     wait_for(lambda: "the secret of shop" in cluster.coordctl("status").stdout)

@@ -123,7 +123,7 @@ def start_router(cluster, protocol, port):
 
 
 def wait_for_status(cluster, text):
-    wait_for(lambda: text in cluster.coordctl("status", "-o", "json").stdout, text)
+    wait_for(lambda: text in cluster.status(), text)
 
 
 OPEN_RULES = (

@@ -30,7 +30,7 @@ def wait_until_refused(host):
 
     def refused():
         assert not host.writable(), "a stale copy was opened for writes"
-        status = host.cluster.coordctl("status", "-o", "json").stdout
+        status = host.cluster.status()
         return f"coordctl failover {GROUP} --to {host}" in status
 
     wait_for(refused)

@@ -24,10 +24,6 @@ def passes(host, path):
     return http_status(host.tables["http"]["listen"], path) == 200
 
 
-def cluster_status(cluster):
-    return cluster.coordctl("status", "-o", "json").stdout
-
-
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
 def test_a_standby_is_in_service_across_a_reload_and_until_replication_stops(cluster):
     a, b = bootstrap(cluster)
@@ -73,7 +69,7 @@ def test_a_database_whose_check_fails_during_a_pause_is_reported_and_not_stopped
         failure = f"check '{cluster.database}' failed"
         for host in (a, b):
             wait_for(lambda host=host: failure in host.status()["trouble"], timeout=40)
-        wait_for(lambda: failure in cluster_status(cluster))
+        wait_for(lambda: failure in cluster.status())
         assert not passes(a, "/primary")
     finally:
         for pid in pids:
@@ -88,7 +84,7 @@ def test_a_database_with_slow_logins_is_reported_and_not_restarted(cluster):
     pid = a.status()["pid"]
     settings = ("ALTER SYSTEM SET pre_auth_delay = 5", "ALTER SYSTEM SET log_statement = 'all'")
     a.sql(*settings, "SELECT pg_reload_conf()")
-    wait_for(lambda: "the program is slow" in cluster_status(cluster))
+    wait_for(lambda: "the program is slow" in cluster.status())
     wait_for(lambda: a.log().count(QUERY) > 3, "more checks than `fall`", timeout=60)
     assert a.status()["pid"] == pid
     assert passes(a, "/primary")
@@ -102,7 +98,7 @@ def expect_a_stall(cluster, end_stall, *settings):
             commit = pool.submit(a.sql, *settings, "INSERT INTO shop.t VALUES (1)")
             wait_for(lambda: not passes(a, "/primary"), "it does not serve", timeout=20)
             assert "does not acknowledge" in a.status()["trouble"]
-            wait_for(lambda: "does not acknowledge" in cluster_status(cluster))
+            wait_for(lambda: "does not acknowledge" in cluster.status())
             assert not commit.done()
         finally:
             end_stall()

@@ -314,6 +314,12 @@ class Cluster:
     def coordctl(self, *arguments: str) -> Result:
         return self.run(Path(sys.executable).with_name("coordctl"), "-e", self.api, *arguments)
 
+    def status(self) -> str:
+        """Return the node's status as JSON. Polling it starts no process. Raises OSError."""
+        with closing(HTTPConnection(self.http, timeout=10)) as connection:
+            connection.request("GET", "/v1/status")
+            return connection.getresponse().read().decode()
+
     def start_coordinator(self) -> None:
         arguments = ("--config", "cluster.toml", "--node", "n1")
         self._node = self.spawn("node", sys.executable, "-m", "coord.daemon.main", *arguments)
