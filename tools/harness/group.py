@@ -30,6 +30,8 @@ MEMBERS = ("db-1", "db-2", "db-3")
 TIMEOUT_S = 120.0
 """For steps that take seconds on an idle machine."""
 POLL_S = 0.02
+LOGIN_POLL_S = 0.2
+"""For checks that log in to a server, which takes CPU from the servers that they wait for."""
 MEMORY = "/dev/shm"
 """Data is kept here when fsync is off, which is faster."""
 PASSWORD = "only-for-this-example"
@@ -37,9 +39,11 @@ PASSWORD = "only-for-this-example"
 Found = TypeVar("Found")
 
 
-async def until(check: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S) -> Found:
+async def until(
+    check: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S, interval_s: float = POLL_S
+) -> Found:
     """`eventually` with the time that database servers need."""
-    return await eventually(check, timeout_s=timeout_s, interval_s=POLL_S)
+    return await eventually(check, timeout_s=timeout_s, interval_s=interval_s)
 
 
 class DatabaseGroup(ABC):

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pymysql
 
-from tools.harness.group import PASSWORD, DatabaseGroup, until
+from tools.harness.group import LOGIN_POLL_S, PASSWORD, DatabaseGroup, until
 from tools.harness.servers import Tables, bin_dir
 
 FIRST_SQL = """CREATE DATABASE shop;
@@ -60,7 +60,7 @@ class MariaDbGroup(DatabaseGroup):
                     return str(primary)
             return ""
 
-        return await until(check)
+        return await until(check, interval_s=LOGIN_POLL_S)
 
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/server.pid").read_text())

@@ -8,7 +8,7 @@ import grpc.aio
 import psycopg
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from tools.harness.group import PASSWORD, DatabaseGroup, until
+from tools.harness.group import LOGIN_POLL_S, PASSWORD, DatabaseGroup, until
 from tools.harness.servers import GROUP, Tables
 
 FIRST_SQL = "CREATE TABLE payments (id bigint PRIMARY KEY, at timestamptz DEFAULT now());\n"
@@ -43,7 +43,7 @@ class PostgresGroup(DatabaseGroup):
             )
             return primary if complete else ""
 
-        return await until(check)
+        return await until(check, interval_s=LOGIN_POLL_S)
 
     async def _get_promotable(self) -> set[str]:
         """Return the primary and its promotable standbys, which the API calls heirs."""
