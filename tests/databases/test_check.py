@@ -36,6 +36,11 @@ CALL two();
 }
 
 
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster(node=False)
+
+
 def set_first_sql(cluster, text):
     cluster.settings["first_sql"] = file = cluster.dir / "first.sql"
     file.write_text(text)
@@ -65,6 +70,7 @@ def test_a_failed_first_sql_leaves_no_database_and_a_corrected_one_runs(cluster)
     script = SCRIPTS["postgres" if postgres else "mysql"]
     set_first_sql(cluster, f"{script}SELECT misspelt;\n")
     check(a, "first_sql fails", "misspelt")
+    cluster.start_coordinator()
     a.start()
     wait_for(lambda: "misspelt" in cluster.status())
     assert not a.writable()
@@ -176,6 +182,7 @@ def test_a_trial_touches_nothing_of_the_member(cluster):
     with socket.create_server(("127.0.0.1", a.port)):
         check(a, f"port {a.port} is in use")
 
+    cluster.start_coordinator()
     cluster.bootstrap(a)
     assert list((cluster.dir / "fast").iterdir())
     with a.connect() as session, session.cursor() as cursor:
@@ -239,6 +246,7 @@ def test_a_trial_that_takes_too_long_is_only_a_warning(cluster):
 def test_options_that_depend_on_the_existing_data_are_accepted(cluster):
     a = cluster.a
     a.options = ["aria-block-size=16384"] if cluster.database == "mariadb" else []
+    cluster.start_coordinator()
     cluster.bootstrap(a)
     with a.connect(database="mysql") as session, session.cursor() as cursor:
         cursor.execute("INSERT INTO time_zone VALUES (1, 'N')")
@@ -267,6 +275,7 @@ def test_an_ipv6_address_works_or_is_rejected(cluster):
         check(a, "IPv6", "host name")
         return
     check(a, passes=True)
+    cluster.start_coordinator()
     cluster.bootstrap(a, b)
     a.insert(2)
     a.crash()

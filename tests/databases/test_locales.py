@@ -38,7 +38,8 @@ def check_health(host):
         pytest.param("", marks=[pytest.mark.locale("ru_RU.UTF-8"), pytest.mark.matrix], id="ru"),
     ],
 )
-def test_a_rejected_login_is_told_from_a_broken_server(cluster, _):
+def test_a_rejected_login_is_told_from_a_broken_server(make_cluster, _):
+    cluster = make_cluster(node=False)
     a = cluster.a
     a.configure()
     login = ("-U", "coord", "-A", "scram-sha-256", f"--pwfile={a.home / 'password'}")

@@ -7,6 +7,11 @@ from tools.harness.unmanaged_postgres import append, initdb, running
 pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
 
 
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster(node=False)
+
+
 def check(host, *expected, passes=False):
     result = host.agent("check")
     output = result.stdout + result.stderr

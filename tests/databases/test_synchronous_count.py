@@ -181,7 +181,7 @@ def test_mysql_waits_for_as_many_standbys_as_keep_up(make_cluster, synchronous):
 
 @pytest.mark.databases("mariadb")
 def test_a_count_that_cannot_be_honoured_is_rejected(make_cluster):
-    host = make_cluster().a
+    host = make_cluster(node=False).a
     for settings, message in (
         ({"synchronous_count": 2}, "cannot wait for more than one standby"),
         ({"synchronous_count": 1, "synchronous": "off"}, "has no effect"),

@@ -215,10 +215,17 @@ class Cluster:
     """Hosts `a`, `b` and `c`, not yet started. The node runs inside the `with` block."""
 
     def __init__(
-        self, database: str, *, synchronous: str = "on", locale: str = "", **group: Any
+        self,
+        database: str,
+        *,
+        synchronous: str = "on",
+        locale: str = "",
+        node: bool = True,
+        **group: Any,
     ) -> None:
         """`locale`: that of all processes and of the servers' messages, such as de_DE.UTF-8.
-        COORD_LOCALE overrides it. `group`: keys of [[group]] in cluster.toml."""
+        COORD_LOCALE overrides it. `node`: whether entering starts the node.
+        `group`: keys of [[group]] in cluster.toml."""
         binaries = bin_dir(database)
         if binaries is None:
             raise FileNotFoundError(f"{database} is not installed: see scripts/setup")
@@ -244,10 +251,11 @@ class Cluster:
         self._ports = iter(range(first + 1, first + BLOCK))
         self._processes: list[Process] = []
         self._node: Process | None = None
+        self._starts_node = node
         peer, self.api, self.http = (f"{LOOPBACK}:{self.free_port()}" for _ in range(3))
-        node = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
+        addresses = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
         (self.dir / "cluster.toml").write_text(
-            f'[cluster]\nname = "test-{first}"\n[[node]]\n{toml_keys(node)}'
+            f'[cluster]\nname = "test-{first}"\n[[node]]\n{toml_keys(addresses)}'
             '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
             + toml_keys({"name": GROUP, "lease": "6s", "by_progress": True, **group})
         )
@@ -255,7 +263,8 @@ class Cluster:
         self.a, self.b, self.c = self.hosts
 
     def __enter__(self) -> Self:
-        self.start_coordinator()
+        if self._starts_node:
+            self.start_coordinator()
         return self
 
     def __exit__(self, *_: object) -> None:
