@@ -1,6 +1,6 @@
 """Fixtures for tests on real database servers. The harness is tools/harness/databases.py.
 
-A test that takes `cluster` or `make_cluster` runs once per database. To restrict that:
+A test that takes `cluster`, `make_cluster` or `primary` runs once per database. To restrict that:
 
     @pytest.mark.databases("mariadb", matrix=["mysql"])
 
@@ -28,7 +28,8 @@ def pytest_generate_tests(metafunc):
         always = marker.args if marker else DATABASES
         matrix = marker.kwargs.get("matrix", ()) if marker else ()
         marked = [pytest.param(name, marks=pytest.mark.matrix) for name in matrix]
-        metafunc.parametrize("database", [*always, *marked])
+        scope = "class" if "shared_cluster" in metafunc.fixturenames else "function"
+        metafunc.parametrize("database", [*always, *marked], scope=scope)
 
 
 def pytest_runtest_setup(item):
@@ -38,9 +39,7 @@ def pytest_runtest_setup(item):
         pytest.skip("chooses its own database, whatever COORD_DATABASES says")
 
 
-@pytest.fixture
-def make_cluster(database, request):
-    """A factory that takes the keyword arguments of `Cluster` and starts the node."""
+def require_server(database):
     if database not in os.environ.get("COORD_DATABASES", database).split(","):
         pytest.skip("not in COORD_DATABASES")
     if bin_dir(database) is None:
@@ -48,6 +47,17 @@ def make_cluster(database, request):
         (pytest.skip if database == "mysql" else unavailable)(
             f"{database} is not installed: see scripts/setup"
         )
+
+
+def print_logs(cluster):
+    """pytest shows captured output only for failed tests."""
+    print(cluster.logs(int(os.environ.get("COORD_LOG_LINES", 60))))
+
+
+@pytest.fixture
+def make_cluster(database, request):
+    """A factory that takes the keyword arguments of `Cluster` and enters it."""
+    require_server(database)
     marker = request.node.get_closest_marker("locale")
     if marker and not locales.available():
         unavailable("needs locale definitions: apt-get install locales")
@@ -56,8 +66,7 @@ def make_cluster(database, request):
         def make(**arguments):
             locale = marker.args[0] if marker else ""
             cluster = stack.enter_context(Cluster(database, locale=locale, **arguments))
-            # pytest shows captured output only for failed tests.
-            stack.callback(lambda: print(cluster.logs(int(os.environ.get("COORD_LOG_LINES", 60)))))
+            stack.callback(print_logs, cluster)
             return cluster
 
         yield make
@@ -66,3 +75,19 @@ def make_cluster(database, request):
 @pytest.fixture
 def cluster(make_cluster):
     return make_cluster()
+
+
+@pytest.fixture(scope="class")
+def shared_cluster(database):
+    require_server(database)
+    with Cluster(database, lease="20s") as cluster:
+        cluster.bootstrap(cluster.a)
+        yield cluster
+
+
+@pytest.fixture
+def primary(shared_cluster):
+    """A primary without standbys, which the tests of a class share. Its shop.t is empty."""
+    shared_cluster.a.sql("DELETE FROM shop.t")
+    yield shared_cluster.a
+    print_logs(shared_cluster)

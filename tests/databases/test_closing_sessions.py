@@ -91,106 +91,126 @@ def test_clients_that_never_pause_are_closed_between_transactions(cluster):
     assert len(before & internal_sessions(a)) >= 2, "replication and the agent stay connected"
 
 
-def test_sessions_are_closed_if_a_round_takes_longer_than_an_answer_is_held(cluster, background):
-    cluster.bootstrap(a := cluster.a)
-    sessions = sessions_of(a.home)
-    read, end = sessions._read, sessions._end
+class TestOnOnePrimary:
+    def test_sessions_are_closed_if_a_round_takes_longer_than_an_answer_is_held(
+        self, primary, background
+    ):
+        a = primary
+        sessions = sessions_of(a.home)
+        read, end = sessions._read, sessions._end
 
-    async def read_slowly():
-        return await asyncio.sleep(random.uniform(0.2, 0.4), await read())
+        async def read_slowly():
+            return await asyncio.sleep(random.uniform(0.2, 0.4), await read())
 
-    def end_slowly(client):
-        end(client)
-        wait_for(lambda: client not in sessions._sockets().values(), "the server closes it")
+        def end_slowly(client):
+            end(client)
+            wait_for(lambda: client not in sessions._sockets().values(), "the server closes it")
 
-    sessions._read, sessions._end = read_slowly, end_slowly
-    clients = busy_clients(a, 4, 0.005)
-    clients.append(Client(a.connect(), ("BEGIN", "SELECT repeat('x', 500000)", "COMMIT"), 0.005))
-    with run(a.connect(), "BEGIN") as connection:
-        long = background(run, connection, *[sleep(cluster, 0.005)] * 400, "COMMIT")
-        asyncio.run(asyncio.wait_for(sessions.close(), TIMEOUT_S))
-        long.result()
-    assert count_cut(a, clients) == 0
+        sessions._read, sessions._end = read_slowly, end_slowly
+        clients = busy_clients(a, 4, 0.005)
+        clients.append(
+            Client(a.connect(), ("BEGIN", "SELECT repeat('x', 500000)", "COMMIT"), 0.005)
+        )
+        with run(a.connect(), "BEGIN") as connection:
+            long = background(run, connection, *[sleep(a.cluster, 0.005)] * 400, "COMMIT")
+            asyncio.run(asyncio.wait_for(sessions.close(), TIMEOUT_S))
+            long.result()
+        assert count_cut(a, clients) == 0
 
+    def test_open_transactions_finish_and_later_sessions_are_left_alone(self, primary, background):
+        a = primary
+        insert = INSERT.format(1)
+        idle = [a.connect(), run(a.connect(), "BEGIN", insert, "COMMIT")]
+        busy = [run(a.connect(), "BEGIN"), run(a.connect(autocommit=False), insert)]
+        busy.append(failed := run(a.connect(), "BEGIN"))
+        with pytest.raises(SQL_ERRORS):
+            run(failed, "SELECT absent")
+        if a.cluster.database == "postgres":
+            idle.append(run(a.connect(), "SET track_activities = off", "LISTEN news"))
+            busy.append(run(a.connect(), "SET track_activities = off", "BEGIN"))
+        else:
+            a.sql("CREATE PROCEDURE shop.nothing() DO 0")
+            busy.append(run(a.connect(), "BEGIN", insert, "CALL shop.nothing()"))
+            xa = ("XA START 'x'", insert, "XA END 'x'", "XA PREPARE 'x'", "XA COMMIT 'x'")
+            idle.append(run(a.connect(), *xa))
 
-def test_open_transactions_finish_and_later_sessions_are_left_alone(cluster, background):
-    cluster.bootstrap(a := cluster.a)
-    insert = INSERT.format(1)
-    idle = [a.connect(), run(a.connect(), "BEGIN", insert, "COMMIT")]
-    busy = [run(a.connect(), "BEGIN"), run(a.connect(autocommit=False), insert)]
-    busy.append(failed := run(a.connect(), "BEGIN"))
-    with pytest.raises(SQL_ERRORS):
-        run(failed, "SELECT absent")
-    if cluster.database == "postgres":
-        idle.append(run(a.connect(), "SET track_activities = off", "LISTEN news"))
-        busy.append(run(a.connect(), "SET track_activities = off", "BEGIN"))
-    else:
-        a.sql("CREATE PROCEDURE shop.nothing() DO 0")
-        busy.append(run(a.connect(), "BEGIN", insert, "CALL shop.nothing()"))
-        xa = ("XA START 'x'", insert, "XA END 'x'", "XA PREPARE 'x'", "XA COMMIT 'x'")
-        idle.append(run(a.connect(), *xa))
-
-    with socket.create_connection(("127.0.0.1", a.port)):  # It never logs in.
-        closing = background(close_sessions, a.home)
-        wait_for(lambda: all(map(is_closed, idle)), timeout=20)
-        later = run(a.connect(), "BEGIN")
-        assert not wait([closing], 1).done
-        for connection in busy:
-            run(connection, "COMMIT")
-        closing.result()
-    wait_for(lambda: all(map(is_closed, busy)))
-
-    # Before a move, only the transactions that are already open are waited for.
-    waiting = background(asyncio.run, sessions_of(a.home).wait_for_transactions(None))
-    assert not wait([waiting], 2).done
-    run(later, "COMMIT AND CHAIN")
-    assert not waiting.result(6)
-
-    # Nobody is held for one that has outlasted that wait.
-    overdue = asyncio.run(sessions_of(a.home).wait_for_transactions(None))
-    assert len(overdue) == 1
-    background(asyncio.run, sessions_of(a.home).close(overdue)).result(20)
-    for connection in (*idle, *busy, later):
-        connection.close()
-
-
-@pytest.mark.databases("postgres")
-def test_a_pipeline_and_a_login_finish(cluster, background, monkeypatch):
-    for name in ("LOGIN_MS", "NEW_MS", "NEW_SILENT_MS"):
-        monkeypatch.setattr(client_sessions, name, 60_000)
-    cluster.bootstrap(a := cluster.a)
-    warm_up = ["SELECT 1"] * client_sessions.NEW_PACKETS
-    login = psycopg.pq.PGconn.connect_start(
-        f"postgresql://coord:{cluster.password}@{a.address}/postgres".encode()
-    )
-    with run(a.connect(), *warm_up) as idle, run(a.connect(), *warm_up) as piped:
-        with piped.pipeline():
-            piped.execute(f"{INSERT.format(1)} RETURNING n").fetchall()
+        with socket.create_connection(("127.0.0.1", a.port)):  # It never logs in.
             closing = background(close_sessions, a.home)
-            wait_for(lambda: is_closed(idle))
-            piped.execute(INSERT.format(2))
-        wait_for(lambda: is_closed(piped))
-    wait_for(lambda: login.connect_poll() == psycopg.pq.PollingStatus.OK)
-    assert not wait([closing], 0.3).done
-    login.exec_(INSERT.format(3).encode())
-    login.finish()
-    closing.result()
-    assert a.count() == 3
+            wait_for(lambda: all(map(is_closed, idle)), timeout=20)
+            later = run(a.connect(), "BEGIN")
+            assert not wait([closing], 1).done
+            for connection in busy:
+                run(connection, "COMMIT")
+            closing.result()
+        wait_for(lambda: all(map(is_closed, busy)))
 
+        # Before a move, only the transactions that are already open are waited for.
+        waiting = background(asyncio.run, sessions_of(a.home).wait_for_transactions(None))
+        assert not wait([waiting], 2).done
+        run(later, "COMMIT AND CHAIN")
+        assert not waiting.result(6)
 
-@pytest.mark.databases("postgres")
-def test_a_session_can_be_used_after_a_pools_check(cluster, background, monkeypatch):
-    for name in ("NEW_MS", "CHECK_MS"):
-        monkeypatch.setattr(client_sessions, name, 60_000)
-    cluster.bootstrap(a := cluster.a)
-    with a.connect() as connection:
-        client = sessions_of(a.home)._sockets()[connection.info.backend_pid]
-        closing = background(close_sessions, a.home)
-        wait_for(lambda: is_held(client), timeout=20)
-        run(connection, "SELECT 1", "BEGIN")
-        assert not wait([closing], 1).done
-        run(connection, "COMMIT")
-        closing.result(20)
+        # Nobody is held for one that has outlasted that wait.
+        overdue = asyncio.run(sessions_of(a.home).wait_for_transactions(None))
+        assert len(overdue) == 1
+        background(asyncio.run, sessions_of(a.home).close(overdue)).result(20)
+        for connection in (*idle, *busy, later):
+            connection.close()
+
+    @pytest.mark.databases("postgres")
+    def test_a_pipeline_and_a_login_finish(self, primary, background, monkeypatch):
+        for name in ("LOGIN_MS", "NEW_MS", "NEW_SILENT_MS"):
+            monkeypatch.setattr(client_sessions, name, 60_000)
+        a = primary
+        warm_up = ["SELECT 1"] * client_sessions.NEW_PACKETS
+        login = psycopg.pq.PGconn.connect_start(
+            f"postgresql://coord:{a.cluster.password}@{a.address}/postgres".encode()
+        )
+        with run(a.connect(), *warm_up) as idle, run(a.connect(), *warm_up) as piped:
+            with piped.pipeline():
+                piped.execute(f"{INSERT.format(1)} RETURNING n").fetchall()
+                closing = background(close_sessions, a.home)
+                wait_for(lambda: is_closed(idle))
+                piped.execute(INSERT.format(2))
+            wait_for(lambda: is_closed(piped))
+        wait_for(lambda: login.connect_poll() == psycopg.pq.PollingStatus.OK)
+        assert not wait([closing], 0.3).done
+        login.exec_(INSERT.format(3).encode())
+        login.finish()
+        closing.result()
+        assert a.count() == 3
+
+    @pytest.mark.databases("postgres")
+    def test_a_session_can_be_used_after_a_pools_check(self, primary, background, monkeypatch):
+        for name in ("NEW_MS", "CHECK_MS"):
+            monkeypatch.setattr(client_sessions, name, 60_000)
+        a = primary
+        with a.connect() as connection:
+            client = sessions_of(a.home)._sockets()[connection.info.backend_pid]
+            closing = background(close_sessions, a.home)
+            wait_for(lambda: is_held(client), timeout=20)
+            run(connection, "SELECT 1", "BEGIN")
+            assert not wait([closing], 1).done
+            run(connection, "COMMIT")
+            closing.result(20)
+
+    def test_without_access_to_sockets_transactions_are_waited_for(
+        self, primary, background, monkeypatch, caplog
+    ):
+        monkeypatch.setattr("coord.system.descriptors.SYS_PIDFD_GETFD", -1)
+        assert_waits_and_warns(primary, background, caplog, "ptrace_scope")
+
+    def test_the_next_agent_releases_what_was_held(self, primary):
+        a = primary
+        with a.connect() as connection:
+            sockets = sessions_of(a.home)._sockets().values()
+            for client in sockets:
+                with suppress(ProcessLookupError):
+                    client.hold_answers(on=True)
+            assert any(map(is_held, sockets))
+            a.reload()
+            wait_for(lambda: not any(map(is_held, sockets)), timeout=20)
+            run(connection, "SELECT 1")
 
 
 def test_a_commit_keeps_waiting_for_a_standby(make_cluster, background):
@@ -215,41 +235,21 @@ def is_held(client):
         return False
 
 
-def test_the_next_agent_releases_what_was_held(cluster):
-    cluster.bootstrap(a := cluster.a)
-    with a.connect() as connection:
-        sockets = sessions_of(a.home)._sockets().values()
-        for client in sockets:
-            with suppress(ProcessLookupError):
-                client.hold_answers(on=True)
-        assert any(map(is_held, sockets))
-        a.reload()
-        wait_for(lambda: not any(map(is_held, sockets)), timeout=20)
-        run(connection, "SELECT 1")
-
-
-def test_without_access_to_sockets_transactions_are_waited_for(
-    cluster, background, monkeypatch, caplog
-):
-    monkeypatch.setattr("coord.system.descriptors.SYS_PIDFD_GETFD", -1)
-    assert_waits_and_warns(cluster, background, caplog, "ptrace_scope")
-
-
 @pytest.mark.databases("mariadb", matrix=["mysql"])
 def test_without_the_performance_schema_transactions_are_waited_for(cluster, background, caplog):
     cluster.options.append("performance_schema=OFF")
-    assert_waits_and_warns(cluster, background, caplog, "performance schema")
+    cluster.bootstrap(cluster.a)
+    assert_waits_and_warns(cluster.a, background, caplog, "performance schema")
 
 
-def assert_waits_and_warns(cluster, background, caplog, warning):
-    cluster.bootstrap(a := cluster.a)
+def assert_waits_and_warns(a, background, caplog, warning):
     with run(a.connect(), "BEGIN", INSERT.format(1)) as connection:
         closing = background(close_sessions, a.home)
         wait_for(lambda: warning in caplog.text)
         assert not wait([closing], 0.5).done
         run(connection, "COMMIT")
         closing.result()
-        if cluster.database == "postgres":
+        if a.cluster.database == "postgres":
             wait_for(lambda: is_closed(connection))
 
 
