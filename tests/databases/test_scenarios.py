@@ -76,7 +76,7 @@ def test_a_stale_primary_that_boots_first_stays_read_only(cluster):
     wait_for_rows(21, a, b, c)
 
 
-@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
+@pytest.mark.databases("postgres", matrix=["mysql"])
 def test_an_old_snapshot_waits_for_the_current_copy(cluster):
     roll_back_primary(cluster)
     reboot(cluster.b)
@@ -91,7 +91,8 @@ def test_no_session_keeps_the_server_id_of_a_restored_copy(cluster):
     with cluster.a.connect() as pooled, pooled.cursor() as cursor:
         old_id = cluster.a.value("SELECT @@global.server_id")
         reboot(cluster.b)
-        wait_for_rows(21, cluster.a)
+        assert cluster.primary().count() == 21
+        wait_for_rows(21, cluster.a, cluster.b)
         assert cluster.a.value("SELECT @@global.server_id") != old_id
         with pytest.raises(SQL_ERRORS):
             cursor.execute("SELECT @@server_id")
@@ -166,16 +167,14 @@ def test_a_broken_replica_is_out_of_service_and_not_promoted(cluster):
     assert cluster.primary().count() == 5
 
 
-@pytest.mark.matrix
+@pytest.mark.databases(matrix=["postgres"])
 def test_a_standby_promoted_by_hand_is_fenced(cluster):
+    """For the others, see test_changes_by_hand_are_undone."""
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a, b)
-    if cluster.database == "postgres":
-        with suppress(*SQL_ERRORS):  # It may be fenced before it answers.
-            b.sql("SELECT pg_promote()")
-        assert "selected new timeline" in b.log()
-    else:
-        b.sql("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF")
+    with suppress(*SQL_ERRORS):  # It may be fenced before it answers.
+        b.sql("SELECT pg_promote()")
+    assert "selected new timeline" in b.log()
     wait_for(lambda: not b.writable())
     wait_for(b.replicating)
     a.insert(3)

@@ -264,8 +264,7 @@ def rotate_password(machines, primary, standby):
             host.connect(password=old)
 
 
-@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
-def test_the_guide_works_on_the_installed_cluster(cluster):
+def set_up_and_check(cluster):
     cluster.stop_coordinator()
     machines, hosts = Machines(cluster), (cluster.a, cluster.b)
     install_cluster(machines)
@@ -282,18 +281,17 @@ def test_the_guide_works_on_the_installed_cluster(cluster):
     wait_for(lambda: standby.count() == 1)
     role = machines.run("workstation", check)
     assert role.strip() == primary.name
+    return machines, primary, standby
+
+
+@pytest.mark.databases("postgres")
+def test_the_guide_works_on_the_installed_cluster(cluster):
+    set_up_and_check(cluster)
 
 
 @pytest.mark.matrix
 def test_the_password_guide_causes_no_failover(cluster):
-    cluster.stop_coordinator()
-    machines, hosts = Machines(cluster), (cluster.a, cluster.b)
-    install_cluster(machines)
-    follow_guide(machines, hosts)
-    primary, standby = roles_of(hosts)
-    with primary.connect(user="shop", password="change-me") as shop, shop.cursor() as cursor:
-        cursor.execute("CREATE TABLE shop.t (n bigint)")
-    rotate_password(machines, primary, standby)
+    rotate_password(*set_up_and_check(cluster))
 
 
 def set_up_backups(machines, hosts):
