@@ -214,6 +214,7 @@ def test_the_config_file_of_a_member_without_data_is_parsed(cluster):
 
 @pytest.mark.databases(matrix=["postgres"])
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
+@pytest.mark.any_version
 def test_an_interrupted_trial_leaves_nothing(cluster, number):
     a = cluster.a
     set_first_sql(cluster, "SELECT pg_sleep(100);")
@@ -229,6 +230,7 @@ def test_an_interrupted_trial_leaves_nothing(cluster, number):
 
 
 @pytest.mark.databases(matrix=["postgres"])
+@pytest.mark.any_version
 def test_a_trial_that_takes_too_long_is_only_a_warning(cluster):
     a = cluster.a
     set_first_sql(cluster, "SELECT pg_sleep(100);")

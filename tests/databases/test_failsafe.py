@@ -157,6 +157,7 @@ def test_replication_that_has_failed_is_retried_during_an_outage(make_cluster):
 
 
 @EVERY
+@pytest.mark.any_version
 def test_a_primary_stops_when_a_standby_is_lost_as_well(make_cluster):
     cluster, hosts = start(make_cluster, 3, "on")
     a, b, c = hosts
@@ -208,6 +209,7 @@ def test_settings_are_restored_more_than_once_during_an_outage(make_cluster):
 
 
 @EVERY
+@pytest.mark.any_version
 def test_servers_that_were_shut_down_after_the_nodes_need_no_operator(make_cluster):
     cluster, hosts = start(make_cluster, 2, "on", lease="4s")
     cluster.a.insert(3)

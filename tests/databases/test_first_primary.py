@@ -54,6 +54,7 @@ def test_a_replica_and_an_empty_member_wait_for_the_existing_primary(cluster):
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb"])
+@pytest.mark.any_version
 def test_an_empty_member_gives_the_role_to_one_whose_server_has_not_started(cluster):
     empty, replica, primary = cluster.hosts
     make_stopped_pair(primary, replica)

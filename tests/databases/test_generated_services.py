@@ -17,7 +17,7 @@ from tests.support.releases.recordings import RELEASES
 from tools import polling
 from tools.harness.databases import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.any_version]
 
 SERVER = """
 import http.server, os, sys, tomllib

@@ -77,6 +77,7 @@ def test_a_primary_and_its_replica_are_adopted_in_either_order(cluster, first):
 
 @pytest.mark.skipif(not shutil.which("pg_createcluster"), reason="needs postgresql-common")
 @pytest.mark.matrix
+@pytest.mark.any_version
 def test_a_debian_cluster_keeps_its_files_and_passes_its_settings_to_a_clone(cluster):
     a, b = cluster.a, cluster.b
     cluster.settings["programs"] = None
@@ -96,6 +97,7 @@ def test_a_debian_cluster_keeps_its_files_and_passes_its_settings_to_a_clone(clu
 
 @pytest.mark.matrix
 @pytest.mark.skipif(not shutil.which("pg_createcluster"), reason="needs postgresql-common")
+@pytest.mark.any_version
 def test_a_debian_cluster_keeps_its_settings_through_rewind_and_reinit(cluster):
     a, b = cluster.a, cluster.b
     cluster.settings["programs"] = None

@@ -10,7 +10,7 @@ import pytest
 
 from tools.harness.databases import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.any_version]
 
 ROOT = Path(__file__).parents[2]
 

@@ -78,6 +78,7 @@ def test_reads_avoid_a_lagging_standby_and_survive_a_switchover_and_a_stop(clust
 
 
 @pytest.mark.matrix
+@pytest.mark.any_version
 def test_reads_survive_a_rolling_restart(cluster):
     cluster.bootstrap(*cluster.hosts)
     with reading(cluster) as until_served_by:

@@ -14,6 +14,7 @@ def replaced(host):
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+@pytest.mark.any_version
 def test_reinit_of_a_running_standby(cluster):
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a, b)
@@ -57,6 +58,7 @@ def test_reinit_of_a_stopped_standby_with_damaged_data(cluster, flags):
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+@pytest.mark.any_version
 def test_a_clone_that_fails_after_the_data_were_discarded_is_repeated(cluster):
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a, b)

@@ -172,6 +172,7 @@ def test_commits_stop_waiting_for_the_only_standby_before_it_stops(make_cluster)
 
 
 @pytest.mark.databases("postgres", "mariadb")
+@pytest.mark.any_version
 def test_the_only_standby_under_strict_needs_consent(make_cluster):
     cluster = make_cluster(synchronous="strict")
     cluster.bootstrap(cluster.a, cluster.b)

@@ -255,6 +255,7 @@ def test_accounts(cluster, checker, resolves):
 
 @pytest.mark.needs("haproxy")
 @pytest.mark.databases("postgres")
+@pytest.mark.any_version
 def test_a_router_reports_an_open_standby_and_refuses_it_also_without_nodes(make_cluster):
     cluster = make_cluster(lease="30s")
     a, b, port = cluster.a, cluster.b, cluster.free_port()

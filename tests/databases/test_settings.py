@@ -118,6 +118,7 @@ def test_postgres_reports_what_a_restart_would_change_and_what_differs(cluster):
 
 @pytest.mark.databases("postgres")
 @pytest.mark.parametrize("released", ["agent", "node"])
+@pytest.mark.any_version
 def test_a_server_that_would_not_start_is_not_restarted_across_releases(cluster, released):
     (release,) = (one for one in RELEASES if one.commit == "546d071")
     a, old = cluster.a, str(release.unpack(cluster.dir / "old"))

@@ -285,11 +285,13 @@ def set_up_and_check(cluster):
 
 
 @pytest.mark.databases("postgres")
+@pytest.mark.any_version
 def test_the_guide_works_on_the_installed_cluster(cluster):
     set_up_and_check(cluster)
 
 
 @pytest.mark.matrix
+@pytest.mark.any_version
 def test_the_password_guide_causes_no_failover(cluster):
     rotate_password(*set_up_and_check(cluster))
 

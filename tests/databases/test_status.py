@@ -58,6 +58,7 @@ def test_a_standby_is_in_service_across_a_reload_and_until_replication_stops(clu
 
 
 @pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+@pytest.mark.any_version
 def test_a_database_whose_check_fails_during_a_pause_is_reported_and_not_stopped(cluster):
     a, b = bootstrap(cluster)
     pids = [host.status()["pid"] for host in (a, b)]
