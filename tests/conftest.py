@@ -9,6 +9,7 @@ import gc
 import os
 import re
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -22,6 +23,8 @@ from tests.support.requirements import require  # noqa: E402
 
 FAST = "not slow and not needs and not databases"
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
+FORKED_NODES = {"agent", "cluster", "databases", "examples", "releases", "router"}
+"""Folders that start many nodes, and neither test nor measure how a node's process starts."""
 
 
 def pytest_addoption(parser):
@@ -66,6 +69,16 @@ def pytest_collection_finish():
     """Collects garbage less often, and never among the objects of the collected tests."""
     gc.freeze()
     gc.set_threshold(50_000, 10, 10)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _forked_nodes(request):
+    with pytest.MonkeyPatch.context() as patch:
+        if request.path.relative_to(Path(__file__).parent).parts[0] in FORKED_NODES:
+            from tests.support.cluster import forked_nodes
+
+            patch.setattr("coord.daemon.local.LocalCluster.start", forked_nodes.start)
+        yield
 
 
 def pytest_runtest_setup(item):
