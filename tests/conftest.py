@@ -48,6 +48,11 @@ def pytest_configure(config):
         config.option.markexpr = f"({selected}) and {FAST}" if selected else FAST
 
 
+def pytest_collection():
+    """Nearly all objects that the imports create stay alive, so collect garbage less often."""
+    gc.set_threshold(50_000, 10, 10)
+
+
 def pytest_ignore_collect(collection_path, config):
     """--fast does not even import a slow module, which saves its time and its dependencies."""
     if config.getoption("fast") and collection_path.match("test_*.py"):
@@ -66,9 +71,8 @@ def needs_any(item, names):
 
 
 def pytest_collection_finish():
-    """Collects garbage less often, and never among the objects of the collected tests."""
+    """Never looks for garbage among the objects of the collected tests."""
     gc.freeze()
-    gc.set_threshold(50_000, 10, 10)
 
 
 @pytest.fixture(scope="module", autouse=True)
