@@ -48,9 +48,9 @@ async def leaves_nothing(cluster, member):
 
     with suppress(TimeoutError):
         async with asyncio.timeout(10):
-            while left():  # noqa: ASYNC110
-                await asyncio.sleep(0.002)
-    assert not left()
+            while remaining := left():  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
+    assert not remaining
 
 
 class Interrupted:
