@@ -55,6 +55,7 @@ def logged(caplog, text):
     return [record for record in caplog.records if text in record.getMessage()]
 
 
+@pytest.mark.slow
 async def test_it_is_a_standby_until_the_nodes_start(cluster, caplog):
     await stop_nodes(cluster)
     grants, updates = [], []
@@ -197,6 +198,7 @@ async def test_a_margin_that_the_lease_does_not_allow_is_reduced(cluster, caplog
     await running
 
 
+@pytest.mark.slow
 async def test_members_of_a_shared_connection(cluster):
     await stop_nodes(cluster)
     shared = coord.SharedConnection(endpoints=cluster.endpoints)
@@ -210,6 +212,7 @@ async def test_members_of_a_shared_connection(cluster):
         await until_status(refused, "joining", "there is no group")
 
 
+@pytest.mark.slow
 def test_a_blocking_member(threaded_cluster):
     threaded_cluster.leaderless = True
     worked = threading.Event()

@@ -257,6 +257,7 @@ async def test_start_and_close_may_be_repeated():
             assert (len(cluster.opened), len(cluster.sessions)) == (sessions, 0)
 
 
+@pytest.mark.slow
 async def test_close_ends_a_pending_start():
     async with FakeCluster(nodes=1) as cluster:
         cluster.leaderless = True

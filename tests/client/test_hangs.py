@@ -97,6 +97,7 @@ async def test_no_timeout_runs_for_a_standby_or_after_the_work_has_returned(capl
         assert "still_working" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_work_gets_time_to_signal_after_the_whole_process_was_held_up():
     async def work(grant):
         await resumed.wait()

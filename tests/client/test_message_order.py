@@ -3,10 +3,13 @@
 import asyncio
 from datetime import timedelta
 
+import pytest
+
 import coord
 from tests.support.client.scripted_nodes import ScriptedNodes
 
 
+@pytest.mark.slow
 async def test_a_repeated_opened_of_an_ended_session_does_not_answer_the_next_open():
     old = b"o" * 16
     opened = {

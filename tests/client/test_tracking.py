@@ -90,6 +90,7 @@ def subclass(original):
     return type("Traced", (original,), {"start": function(original.start)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["before", "after", "removed"])
 @pytest.mark.parametrize(
     ("kind", "owner", "name", "wrap"),

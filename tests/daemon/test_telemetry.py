@@ -33,6 +33,7 @@ def test_opentelemetry_is_not_imported_without_tracing() -> None:
     subprocess.run([sys.executable, "-c", loaded], check=True)
 
 
+@pytest.mark.slow
 async def test_spans_are_sent_to_the_configured_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
     received: list[bytes] = []
 

@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 import grpc
 import h2.connection
 import h2.events
+import pytest
 
 from coord.server.rpc import grpcio_limits, transport
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
@@ -74,6 +75,7 @@ def overflows(channel, wait_s):
     return ended.wait(wait_s)
 
 
+@pytest.mark.slow
 async def test_an_oversized_message_is_refused_by_its_declared_length():
     async with listening() as port:
         status = await status_of(port, struct.pack(">BI", 0, MEMBER_REQUEST_BYTES_MAX + 1))
