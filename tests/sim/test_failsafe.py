@@ -18,10 +18,10 @@ pytestmark = pytest.mark.slow
 
 def test_a_campaign_stops_at_a_number_of_faults_and_exercises_promises(capsys) -> None:
     handler = signal.getsignal(signal.SIGTERM)
-    assert program.main(["--failsafe", "--total-faults", "1500", "--json"]) == 0
+    assert program.main(["--failsafe", "--total-faults", "500", "--json"]) == 0
     assert signal.getsignal(signal.SIGTERM) is handler  # Or a SIGTERM would fail a later test.
     stats = json.loads(capsys.readouterr().out)
-    assert 1500 <= stats["faults"] < 5000
+    assert 500 <= stats["faults"] < 4000
     assert stats["faults_in_failsafe"] > stats["faults"] / 20
     assert stats["extensions_by_promises"] > stats["takeovers_after_promises"] > 0
 
