@@ -12,6 +12,7 @@ from coord.sim.mutants import failsafe
 from coord.sim.mutants.catalog import mutants_in, run_mutant
 from coord.sim.options import node_names
 from coord.sim.runner import Simulation, failsafe_options, ordinary_options
+from tests.support.mutant_seeds import seeds_for
 
 pytestmark = pytest.mark.slow
 
@@ -46,5 +47,5 @@ def test_some_ordinary_runs_have_failsafe_groups() -> None:
 
 @pytest.mark.parametrize("mutant", mutants_in(failsafe), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_detected(mutant) -> None:
-    outcome = run_mutant(mutant, [str(seed) for seed in range(1, 21)])
+    outcome = run_mutant(mutant, seeds_for(mutant.name, 20))
     assert outcome.result is not None, f"{mutant.safeguard}: {outcome.description}"

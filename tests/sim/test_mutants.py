@@ -9,6 +9,7 @@ from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import host
 from coord.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
 from coord.sim.patches import PatchError
+from tests.support.mutant_seeds import seeds_for
 
 QUICK = (
     *(mutant.name for mutant in mutants_in(host)),
@@ -50,7 +51,7 @@ QUICK = (
 @pytest.mark.parametrize("name", QUICK)
 def test_the_mutant_is_detected(name: str) -> None:
     (mutant,) = select_mutants([name])
-    outcome = run_mutant(mutant, ["1", "2", "3", "4", "5"])
+    outcome = run_mutant(mutant, seeds_for(name, 5))
     assert outcome.result is not None, f"not detected: {mutant.safeguard}"
     assert outcome.result.violations
 

@@ -8,6 +8,7 @@ from coord.core.state import FailoverMode
 from coord.sim.cluster import checked_planner
 from coord.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
 from coord.sim.runner import Simulation
+from tests.support.mutant_seeds import seeds_for
 
 SEEDS = [str(number) for number in range(1, 21)]
 
@@ -27,7 +28,7 @@ SEEDS = [str(number) for number in range(1, 21)]
     ],
 )
 def test_an_ignored_setting_is_reported(name, setting):
-    outcome = run_mutant(select_mutants([name])[0], SEEDS)
+    outcome = run_mutant(select_mutants([name])[0], seeds_for(name, len(SEEDS)))
     assert outcome.result is not None, outcome.description
     assert f"despite {setting}" in outcome.description
 
