@@ -12,6 +12,7 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport import hedging
+from coord.client.transport.causes import was_never_sent
 from coord.client.transport.channel import CONNECT_TIMEOUT_S
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
@@ -177,8 +178,9 @@ class GrpcStream:
                 self._load.handled_s += self._pool.clock.engine_s() - started_s
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
-            if self._load.crowded:
-                # Freeing the calls of a failed node would delay the heartbeats that replace them.
+            # Freeing the calls of a failed node would delay the heartbeats that replace them. But
+            # gRPC repeats a failed attempt to connect for as long as its call exists.
+            if self._load.crowded and not was_never_sent(rpc_error.details() or ""):
                 asyncio.get_running_loop().call_later(self._pool.cleanup_delay_s(), call.cancel)
         except Unavailable as foreign:
             error = foreign
