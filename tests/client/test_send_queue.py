@@ -238,17 +238,8 @@ def test_a_few_ended_streams_move_all_unanswered_heartbeats_of_their_node(world,
     assert world.primaries == 120
 
 
-@pytest.mark.parametrize(
-    ("late_s", "outage_s", "counts"), [(0.08, 0, True), (0.03, 0, False), (0.08, 0.6, False)]
-)
-def test_rank_counts_before_any_loss_only_if_the_process_itself_is_far_behind(
-    world, late_s, outage_s, counts
-):
-    world.run(1)
-    world.free_at = world.now + int(1000 * outage_s)
-    world.run(outage_s + 0.1)
-    world.late_s, world.per_second, world.overloaded = late_s, 75, True
-    world.run(2)
-    waiting = [member.sender.rank for member in world.members if member.sender.ticket]
-    preferred = sum(rank > 1 - send_queue.PREFERRED_SHARE for rank in waiting)
-    assert (preferred < len(waiting) / 10, world.primaries) == (counts, 120)
+def test_a_late_process_favours_no_primary_while_there_is_capacity_for_all(world):
+    world.run(3)
+    world.late_s, world.per_second, world.overloaded = 0.08, 66, True
+    world.run(10)
+    assert world.primaries == 120

@@ -26,7 +26,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from coord.client.lease.cadence import OVERLOAD_STEPS
-from coord.net.overload import LATE_S, STREAMS_MIN, LoadMeter
+from coord.net.overload import STREAMS_MIN, LoadMeter
 
 UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""
@@ -108,17 +108,13 @@ class _Waiting:
         valid = (sender for sender in self.all() if sender.deadline_s > now_s)
         return sorted(valid, key=_deadline)
 
-    def add_primary(self, sender: Sender, now_s: float, *, far_behind: bool) -> None:
+    def add_primary(self, sender: Sender, now_s: float) -> None:
         """By deadline alone, all primaries would run short together, and stopping the first would
-        take the time that the rest need. So their rank counts too, and more once one was too late.
-        A process that is far behind cannot wait for that: the preferred ones must have renewed
-        before the others are stopped."""
+        take the time that the rest need. So their rank counts too, but much only once one was too
+        late. Before that, favouring some would cost others roles for which there is capacity."""
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
-        is_preferred = rank > 1 - PREFERRED_SHARE
-        if far_behind:
-            lead_s = (rank + 6 * is_preferred) * sender.lease_s / 10
-        elif self.is_dropping(now_s):
-            lead_s = (rank + is_preferred) * sender.lease_s / 4
+        if self.is_dropping(now_s):
+            lead_s = (rank + (rank > 1 - PREFERRED_SHARE)) * sender.lease_s / 4
         else:
             lead_s = rank * sender.lease_s / 10
         heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
@@ -232,9 +228,7 @@ class SendQueue:
             return True
         sender.ticket = next(self._tickets)
         if primary:
-            # The backlog of an election passes by itself.
-            behind = self._load.late_s > 2 * LATE_S and now_s > self._answering_since_s + lease_s
-            waiting.add_primary(sender, now_s, far_behind=behind)
+            waiting.add_primary(sender, now_s)
         else:
             waiting.others[sender] = None
         if not node.has_arrivals:
