@@ -65,7 +65,7 @@ def run_with_fake_agent(tmp_path, script, *options):
 
 
 @pytest.mark.slow
-def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
+def test_a_short_run_of_chaos_violates_no_guarantee() -> None:
     """With the start and the recovery. CI has a longer run in its place."""
     done = run_campaign("--minutes=0.2", "--skip=failsafe", "--keep")
     assert done.returncode == CLEAN, done.stdout + done.stderr
