@@ -23,7 +23,7 @@ from tests.support.requirements import require  # noqa: E402
 
 FAST = "not slow and not needs and not databases"
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
-FORKED_NODES = {"agent", "cluster", "databases", "examples", "releases", "router"}
+FORKED_NODES = {"agent", "cluster", "databases", "examples", "router"}
 """Folders that start many nodes, and neither test nor measure how a node's process starts."""
 
 
