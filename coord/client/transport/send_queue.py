@@ -15,7 +15,7 @@ It only delays heartbeats, so no rule of the lease depends on it.
 """
 
 import asyncio
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,7 +26,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from coord.client.lease.cadence import OVERLOAD_STEPS
-from coord.net.overload import STREAMS_MIN, LoadMeter
+from coord.net.overload import LATE_S, STREAMS_MIN, LoadMeter
 
 UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""
@@ -46,7 +46,9 @@ LEASE_MIN_MS: Final = 1500
 LOW_RANK_LEASES: Final = 20
 """For this long, a member that has lost its lease ranks below all that have not."""
 PREFERRED_SHARE: Final = 0.42
-"""Once one was too late, these primaries keep a reserve for a further loss of capacity."""
+"""While capacity is lacking, these primaries keep a reserve for a further loss of it."""
+RENEWALS_MIN: Final = 1.35
+"""With fewer answers than this for each member and lease, not all can renew in time."""
 SHORT_S: Final = 1.0
 """Once a primary was too late, time counts as short until this long after the overload."""
 FAILURES_MIN, STREAM_FAILURES_S = 3, 4.0
@@ -89,6 +91,8 @@ class _Waiting:
     others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
     dropped_s: float = -inf
     """When a primary was last found to be too late, or that overload was last seen."""
+    behind_s: float = -inf
+    """When this process was last far behind."""
     is_short: bool = False
     """Whether any primary is short of time, or just was. Otherwise the others get every second
     turn."""
@@ -108,21 +112,26 @@ class _Waiting:
         valid = (sender for sender in self.all() if sender.deadline_s > now_s)
         return sorted(valid, key=_deadline)
 
-    def add_primary(self, sender: Sender, now_s: float) -> None:
+    def entry(self, sender: Sender, now_s: float) -> tuple[float, int, Sender]:
         """By deadline alone, all primaries would run short together, and stopping the first would
-        take the time that the rest need. So their rank counts too, but much only once one was too
-        late. Before that, favouring some would cost others roles for which there is capacity."""
+        take the time that the rest need. So their rank counts too, but much only if capacity is
+        lacking. Otherwise, favouring some would cost others their roles."""
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
-        if self.is_dropping(now_s):
-            lead_s = (rank + (rank > 1 - PREFERRED_SHARE)) * sender.lease_s / 4
+        is_preferred = sender.rank > 1 - PREFERRED_SHARE
+        if now_s < self.behind_s + SHORT_S:
+            lead = rank / 10 + is_preferred / 2
+        elif self.is_dropping(now_s):
+            lead = (rank + is_preferred) / 4
         else:
-            lead_s = rank * sender.lease_s / 10
-        heappush(self.primaries, (sender.deadline_s - lead_s, sender.ticket, sender))
+            lead = rank / 10
+        return sender.deadline_s - lead * sender.lease_s, sender.ticket, sender
 
     def check_time(self, now_s: float, answer_s: float, *, limited: bool) -> None:
         if limited and self.is_dropping(now_s):
             self.dropped_s = now_s
-        self.primaries = sorted(one for one in self.primaries if one[1] == one[2].ticket)
+        self.primaries = sorted(
+            self.entry(one, now_s) for _, ticket, one in self.primaries if ticket == one.ticket
+        )
         self.is_short = self.is_dropping(now_s) or any(
             one.deadline_s - now_s - answer_s < one.lease_s / 3 for *_, one in self.primaries
         )
@@ -177,6 +186,8 @@ class SendQueue:
         self._members = 0
         self._heard_s = self._answering_since_s = -inf
         """The last answer of any node, and the first since all were silent."""
+        self._answers: deque[float] = deque()
+        """The times of those within `SHORT_S` of the last."""
         self._unlimited_until_s = -inf
         self._tickets, self._ranks = count(1), count(0.618, 0.618)
         self._polling = False
@@ -228,7 +239,7 @@ class SendQueue:
             return True
         sender.ticket = next(self._tickets)
         if primary:
-            waiting.add_primary(sender, now_s)
+            heappush(waiting.primaries, waiting.entry(sender, now_s))
         else:
             waiting.others[sender] = None
         if not node.has_arrivals:
@@ -243,6 +254,9 @@ class SendQueue:
         if now_s > self._heard_s + SILENT_S:
             self._answering_since_s = now_s
         node.heard_s = self._heard_s = now_s
+        self._answers.append(now_s)
+        while self._answers[0] < now_s - SHORT_S:
+            self._answers.popleft()
         node.overloaded, node.failures = overloaded, 0
         sent_s = sender.node.unanswered.pop(sender, None) if sender.node else None
         node.silent_since_s = now_s if node.unanswered else inf
@@ -339,6 +353,17 @@ class SendQueue:
         is_stalled = self._loop.time() > node.silent_since_s + STALLED_S
         return self._load.slowed_by_members or (self.all_silent if is_stalled else node.overloaded)
 
+    def _is_far_behind(self, node: _Node, now_s: float) -> bool:
+        """Then the preferred primaries must renew before the others are stopped. The backlog of an
+        election passes by itself."""
+        waiting = node.waiting.primaries
+        return (
+            self._load.late_s > 2 * LATE_S
+            and len(waiting) > node.members / 4
+            and len(self._answers) / SHORT_S * waiting[0][2].lease_s < RENEWALS_MIN * self._members
+            and now_s > self._answering_since_s + STALLED_S
+        )
+
     # Turns.
 
     def _give_turns(self, node: _Node) -> None:
@@ -384,6 +409,8 @@ class SendQueue:
                 self._load.keep_measuring()
                 answers = now_s < node.heard_s + SHORT_S
                 limited = answers and self._is_limited(node)
+                if self._is_far_behind(node, now_s):
+                    node.waiting.behind_s = now_s
                 node.waiting.check_time(now_s, node.answer_s, limited=limited)
                 if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
                     self._load.primaries_wait()
