@@ -1,6 +1,8 @@
 """coord.net.overload, in a real event loop that blocking calls make late."""
 
 import asyncio
+import os
+import subprocess
 import time
 
 import pytest
@@ -62,3 +64,32 @@ async def test_only_a_loop_with_many_members_makes_spare_connections_take_turns(
     meter.primaries_wait()
     assert not all(meter.admit_spare() for _ in range(100))
     await eventually(meter.admit_spare)
+
+
+@pytest.fixture
+def little_cpu():
+    """This thread shares one core with nine busy processes."""
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {max(cores)})
+    others = [subprocess.Popen(["sh", "-c", "while :; do :; done"]) for _ in range(9)]
+    yield
+    os.sched_setaffinity(0, cores)
+    for process in others:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("little_cpu")
+@pytest.mark.parametrize(("share", "blamed"), [(0.3, True), (0.02, False)])
+async def test_with_little_cpu_members_are_judged_by_their_share_of_it(share, blamed):
+    meter = LoadMeter.of_members()
+    for _ in range(6):
+        meter.keep_measuring()
+        end_s = time.thread_time() + 0.02
+        while time.thread_time() < end_s:
+            pass
+        meter.handled_s += 0.02 * share
+        await asyncio.sleep(0)
+    assert meter.overloaded
+    assert meter.slowed_by_members == blamed

@@ -11,6 +11,9 @@ from math import exp, inf
 from typing import Final
 from weakref import WeakValueDictionary
 
+from coord.system import thread_cpu_s
+from coord.system.process import thread_wait_s
+
 STREAMS_MIN: Final = 24
 """This many streams must have carried a heartbeat within `WINDOW_S`."""
 WINDOW_S: Final = 1.0
@@ -19,8 +22,8 @@ PROBE_S: Final = 0.07
 LATE_S: Final = 0.025
 """A renewal takes about ten turns of the loop, and each then adds this much."""
 SMOOTHING_S: Final = 0.4
-OWN_SHARE_MIN: Final = 0.05
-"""Of a loop's time. The handling of answers is about a fifth of all that its members do."""
+OWN_SHARE_MIN: Final = 0.08
+"""Of a loop's time. Timers and answers are about two fifths of all that its members do."""
 ADMIT_GAP_S: Final = 0.01
 ADMIT_GAP_MAX_S: Final = 1.0
 """Even an overloaded loop admits a member this often, because its group may have no other."""
@@ -39,7 +42,8 @@ class LoadMeter:
         self.late_s = 0.0
         """How late the loop runs a timer, as a moving average."""
         self.handled_s = self._own_share = 0.0
-        """Members add the time in which they handle messages."""
+        """Members add the CPU time in which they handle timers and messages."""
+        self._cpu_s = self._wait_s = 0.0
         self._turns, self._connecting = asyncio.Lock(), asyncio.Lock()
 
     @staticmethod
@@ -121,10 +125,21 @@ class LoadMeter:
         self._spare_s = now_s
         return True
 
+    def _take_handled_s(self) -> float:
+        """With its part of the thread's wait for a core. Otherwise a process that gets little CPU
+        would blame the application, and go on sending everything."""
+        handled_s, self.handled_s = self.handled_s, 0
+        if self._loop is None:  # It has no members.
+            return 0
+        cpu_s, wait_s = thread_cpu_s() - self._cpu_s, thread_wait_s() - self._wait_s
+        self._cpu_s += cpu_s
+        self._wait_s += wait_s
+        return handled_s * (1 + max(0, wait_s) / cpu_s) if cpu_s > 0 and self.crowded else 0
+
     def _probe(self, due_s: float) -> None:
         loop = asyncio.get_running_loop()
         late_s = (now_s := loop.time()) - due_s
-        handled_s, self.handled_s = self.handled_s, 0
+        handled_s = self._take_handled_s()
         self.crowded = due_s < self._crowded_until_s
         if self.crowded:
             weight = 1 - exp(-(PROBE_S + late_s) / SMOOTHING_S)

@@ -58,6 +58,7 @@ from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
 from coord.errors import AlreadyExists, reason_of
 from coord.interfaces import Clock, MemberMs
+from coord.system import thread_cpu_s
 from coord.system.logqueue import sdk_logger
 from coord.wire.restarts import decode_notice, encode_status
 
@@ -504,10 +505,11 @@ class SessionRunner:
         self._tick_timer = None if at is None else DeadlineTimer(self._pool.clock, at, self._tick)
 
     def _tick(self) -> None:
-        self._tick_timer, now = None, self._now()
+        self._tick_timer, now, started_s = None, self._now(), thread_cpu_s()
         self._lateness.ran_ms = now
         self._follow_load()
         self._run_actions(self.tracker.tick(now, self._pool.clock.wall_ms()))
+        self._streams.load.handled_s += thread_cpu_s() - started_s
 
     def _follow_load(self) -> None:
         streams = self._streams

@@ -17,6 +17,7 @@ from coord.client.transport.channel import CONNECT_TIMEOUT_S
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
 from coord.net.overload import LoadMeter
+from coord.system import thread_cpu_s
 from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.stream")
@@ -173,9 +174,9 @@ class GrpcStream:
                     self._pool.cluster.keep_receipt(receipt)
                 if response.HasField("acks"):
                     self._load.count(id(self))
-                started_s = self._pool.clock.engine_s()
+                started_s = thread_cpu_s()
                 self._on_message(self, response)
-                self._load.handled_s += self._pool.clock.engine_s() - started_s
+                self._load.handled_s += thread_cpu_s() - started_s
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
             # Freeing the calls of a failed node would delay the heartbeats that replace them. But
