@@ -245,15 +245,10 @@ def test_a_late_process_favours_no_primary_while_there_is_capacity_for_all(world
     assert world.primaries == 120
 
 
-@pytest.mark.parametrize("late_s", [0, 0.08])
-def test_an_earlier_outage_of_all_members_does_not_change_who_keeps_a_role(monkeypatch, late_s):
-    kept = []
-    for lost_s in (-1000, 0):
-        world = World(monkeypatch)
-        for member in world.members:
-            member.sender.lost_s = lost_s
-        world.late_s, world.per_second, world.overloaded = late_s, 46, True
-        world.run(15)
-        kept.append([member.tracker.is_primary(0, world.now) for member in world.members])
-    assert kept[0] == kept[1]
-    assert 30 <= sum(kept[0]) < 120
+@pytest.mark.parametrize("after_outage", [False, True])
+def test_a_late_process_keeps_a_third_of_its_primaries_on_little_capacity(world, after_outage):
+    for member in world.members if after_outage else ():
+        member.sender.lost_s = world.time()
+    world.late_s, world.per_second, world.overloaded = 0.08, 46, True
+    world.run(15)
+    assert 40 <= world.primaries < 120

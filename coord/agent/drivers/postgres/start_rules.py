@@ -14,8 +14,8 @@ from coord.agent.drivers.start_plan import Not, Rule
 class Fact(Enum):
     TERM = "The member holds a term."
     SAME_TERM = "This agent has run these data as primary under this term, without a problem."
-    HAD_PROBLEM = "The server's last run under this agent ended with a problem."
-    STALLED = "In its last run the server replayed all its WAL, but could not open read-only."
+    HAD_PROBLEM = "The server's previous run under this agent ended with a problem."
+    STALLED = "Before it stopped, the server replayed all its WAL, but could not open read-only."
     EMPTY = "The directory has no database."
     MANAGED = "An agent has configured these data."
     CLEAN = "The server was shut down cleanly as a primary."
