@@ -249,6 +249,16 @@ def test_a_late_process_favours_no_primary_while_there_is_capacity_for_all(world
 def test_a_late_process_keeps_a_third_of_its_primaries_on_little_capacity(world, after_outage):
     for member in world.members if after_outage else ():
         member.sender.lost_s = world.time()
-    world.late_s, world.per_second, world.overloaded = 0.08, 46, True
+    world.late_s, world.per_second, world.overloaded = 0.08, 44, True
     world.run(15)
     assert 40 <= world.primaries < 120
+
+
+@pytest.mark.parametrize("delay_ms", [300, 400, 500, 600])
+def test_a_short_delay_at_full_load_costs_no_role_even_at_a_slower_node(world, delay_ms):
+    world.latency_ms, world.extra_ms["a"] = 150, 200
+    world.late_s, world.per_second, world.overloaded = 0.04, 100, True
+    world.run(4)
+    world.free_at += delay_ms
+    world.run(8)
+    assert world.primaries == 120

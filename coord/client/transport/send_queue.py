@@ -91,8 +91,8 @@ class _Waiting:
     others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
     dropped_s: float = -inf
     """When a primary was last found to be too late, or that overload was last seen."""
-    behind_s: float = -inf
-    """When this process was last far behind."""
+    is_far_behind: bool = False
+    """Then the preferred primaries must renew before the others are stopped."""
     is_short: bool = False
     """Whether any primary is short of time, or just was. Otherwise the others get every second
     turn."""
@@ -118,7 +118,7 @@ class _Waiting:
         lacking. Otherwise, favouring some would cost others their roles."""
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
         is_preferred = sender.rank > 1 - PREFERRED_SHARE
-        if now_s < self.behind_s + SHORT_S:
+        if self.is_far_behind:
             lead = rank / 10 + is_preferred / 2
         elif self.is_dropping(now_s):
             lead = (rank + is_preferred) / 4
@@ -353,16 +353,25 @@ class SendQueue:
         is_stalled = self._loop.time() > node.silent_since_s + STALLED_S
         return self._load.slowed_by_members or (self.all_silent if is_stalled else node.overloaded)
 
-    def _is_far_behind(self, node: _Node, now_s: float) -> bool:
-        """Then the preferred primaries must renew before the others are stopped. The backlog of an
-        election passes by itself."""
-        waiting = node.waiting.primaries
-        return (
-            self._load.late_s > 2 * LATE_S
-            and len(waiting) > node.members / 4
-            and len(self._answers) / SHORT_S * waiting[0][2].lease_s < RENEWALS_MIN * self._members
-            and now_s > self._answering_since_s + STALLED_S
-        )
+    def _check_capacity(self, node: _Node, now_s: float) -> None:
+        """Compares the rate of answers with what all members need. While it is ample, a backlog is
+        only left over from a delay, and no limit may cost a role."""
+        waiting = node.waiting
+        waiting.is_far_behind = False
+        if not (waiting.primaries and node.members):
+            return
+        renewals = len(self._answers) / SHORT_S * waiting.primaries[0][2].lease_s / self._members
+        if renewals > RENEWALS and now_s < node.heard_s + SILENT_S:
+            waiting.dropped_s = -inf
+            for one in waiting.with_lease(now_s):
+                if one.deadline_s - now_s - node.answer_s < one.lease_s / 4:
+                    self._give_turn(one)
+        elif renewals < RENEWALS_MIN and self._load.late_s > LATE_S:
+            # The backlog of an election passes by itself.
+            waiting.is_far_behind = (
+                len(waiting.primaries) > node.members / 4
+                and now_s > self._answering_since_s + STALLED_S
+            )
 
     # Turns.
 
@@ -409,8 +418,7 @@ class SendQueue:
                 self._load.keep_measuring()
                 answers = now_s < node.heard_s + SHORT_S
                 limited = answers and self._is_limited(node)
-                if self._is_far_behind(node, now_s):
-                    node.waiting.behind_s = now_s
+                self._check_capacity(node, now_s)
                 node.waiting.check_time(now_s, node.answer_s, limited=limited)
                 if node.waiting.is_short or len(node.waiting.primaries) > node.members / 4:
                     self._load.primaries_wait()
