@@ -249,7 +249,7 @@ def test_a_late_process_favours_no_primary_while_there_is_capacity_for_all(world
 def test_a_late_process_keeps_a_third_of_its_primaries_on_little_capacity(world, after_outage):
     for member in world.members if after_outage else ():
         member.sender.lost_s = world.time()
-    world.late_s, world.per_second, world.overloaded = 0.08, 44, True
+    world.late_s, world.per_second, world.overloaded = 0.08, 41, True
     world.run(15)
     assert 40 <= world.primaries < 120
 

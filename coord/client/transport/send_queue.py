@@ -26,7 +26,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from coord.client.lease.cadence import OVERLOAD_STEPS
-from coord.net.overload import LATE_S, STREAMS_MIN, LoadMeter
+from coord.net.overload import STREAMS_MIN, LoadMeter
 
 UNANSWERED_SHARE, UNANSWERED_MIN = 1 / 9, 3
 """How many of a node's members may wait for its answer. More would only make each answer later."""
@@ -46,7 +46,7 @@ LEASE_MIN_MS: Final = 1500
 LOW_RANK_LEASES: Final = 20
 """For this long, a member that has lost its lease ranks below all that have not."""
 PREFERRED_SHARE: Final = 0.42
-"""While capacity is lacking, these primaries keep a reserve for a further loss of it."""
+"""While capacity is lacking, up to this share of the primaries keeps a reserve of time."""
 RENEWALS_MIN: Final = 1.35
 """With fewer answers than this for each member and lease, not all can renew in time."""
 SHORT_S: Final = 1.0
@@ -91,6 +91,7 @@ class _Waiting:
     others: OrderedDict[Sender, None] = field(default_factory=OrderedDict)
     dropped_s: float = -inf
     """When a primary was last found to be too late, or that overload was last seen."""
+    preferred_rank: float = 1 - PREFERRED_SHARE
     is_far_behind: bool = False
     """Then the preferred primaries must renew before the others are stopped."""
     is_short: bool = False
@@ -117,7 +118,7 @@ class _Waiting:
         take the time that the rest need. So their rank counts too, but much only if capacity is
         lacking. Otherwise, favouring some would cost others their roles."""
         rank = sender.rank - (now_s < sender.lost_s + LOW_RANK_LEASES * sender.lease_s)
-        is_preferred = sender.rank > 1 - PREFERRED_SHARE
+        is_preferred = sender.rank > self.preferred_rank
         if self.is_far_behind:
             lead = rank / 10 + is_preferred / 2
         elif self.is_dropping(now_s):
@@ -354,24 +355,30 @@ class SendQueue:
         return self._load.slowed_by_members or (self.all_silent if is_stalled else node.overloaded)
 
     def _check_capacity(self, node: _Node, now_s: float) -> None:
-        """Compares the rate of answers with what all members need. While it is ample, a backlog is
-        only left over from a delay, and no limit may cost a role."""
+        """The rate of answers shows how many primaries can be kept. The limit on unanswered
+        heartbeats must not cost those their roles: it falls whenever answers are late."""
         waiting = node.waiting
         waiting.is_far_behind = False
         if not (waiting.primaries and node.members):
             return
         renewals = len(self._answers) / SHORT_S * waiting.primaries[0][2].lease_s / self._members
-        if renewals > RENEWALS and now_s < node.heard_s + SILENT_S:
+        waiting.preferred_rank = 1 - min(PREFERRED_SHARE, renewals / RENEWALS_MIN)
+        # The backlog of an election passes by itself.
+        is_settled = now_s > self._answering_since_s + STALLED_S
+        if is_ample := renewals > RENEWALS:
             waiting.dropped_s = -inf
-            for one in waiting.with_lease(now_s):
-                if one.deadline_s - now_s - node.answer_s < one.lease_s / 4:
-                    self._give_turn(one)
-        elif renewals < RENEWALS_MIN and self._load.late_s > LATE_S:
-            # The backlog of an election passes by itself.
-            waiting.is_far_behind = (
-                len(waiting.primaries) > node.members / 4
-                and now_s > self._answering_since_s + STALLED_S
-            )
+        elif is_settled and renewals < RENEWALS_MIN and self._is_limited(node):
+            waiting.is_far_behind = len(waiting.primaries) > node.members / 4
+        is_lacking = waiting.is_far_behind or waiting.is_dropping(now_s)
+        if self._is_silent(node, now_s) or not (is_ample or is_lacking):
+            return
+        for one in waiting.with_lease(now_s):
+            spare_s = one.deadline_s - now_s - node.answer_s
+            if spare_s > one.lease_s / 4:
+                break
+            is_primary = one not in waiting.others
+            if is_ample or (is_primary and spare_s > 0 and one.rank > waiting.preferred_rank):
+                self._give_turn(one)
 
     # Turns.
 
