@@ -106,6 +106,8 @@ class Elections:
         """When the last message from a leader arrived."""
         self._leader_disconnected = False
         """The connection to the leader has closed since then."""
+        self._deposed_in_term = -1
+        """A transfer has begun this term, and this node knows no leader for it."""
         self._pre_vote_started_s = -inf
         """When this node started its last pre-vote round."""
         self._rejected: dict[NodeName, tuple[int, peer_pb2.VoteRequest]] = {}
@@ -131,6 +133,7 @@ class Elections:
         self._leader_contact_s = self._clock.engine_s()
         self._backoff.expect(leader, self._leader_contact_s)
         self._leader_disconnected = self._deferred = self._led_last = False
+        self._deposed_in_term = -1
         self._rejected.clear()
         self._yielded_term.clear()
         if not self._is_invited():
@@ -169,6 +172,7 @@ class Elections:
             return self._has_quorum(timeout_s)
         return (
             not self._leader_disconnected
+            and self._deposed_in_term != self.core.term()
             and self._clock.engine_s() - self._leader_contact_s < timeout_s
         )
 
@@ -248,6 +252,8 @@ class Elections:
     def request_vote(self, peer: NodeName) -> None:
         """Sends a real vote request, which ends the pre-vote."""
         self._pre_vote.cancel()
+        if self._is_transferee:
+            self._deposed_in_term = self.core.term()
         self._send_request(peer, pre=False)
 
     def _send_request(self, peer: NodeName, *, pre: bool) -> None:
@@ -292,7 +298,20 @@ class Elections:
         elif request.transfer or not self._has_live_leader():
             if raft_term > self.core.term():
                 self._cancel_campaign()  # Pre-votes for the earlier term no longer count.
+                if request.transfer:
+                    self._on_transfer(raft_term, request)
             self.core.handle_vote_request(peer, raft_term, (request.last_term, request.last_index))
+
+    def _on_transfer(self, raft_term: int, request: peer_pb2.VoteRequest) -> None:
+        """A leader goes on proposing while it invites, so the candidate may have fallen behind
+        since its pre-vote. It then deposes the leader and loses, and a follower with a newer log
+        must not wait for a timeout. Among five nodes, the candidate may win without it."""
+        self._deposed_in_term = raft_term
+        _, last_index, last_term = self._journal[-1]
+        if not self._led_last and (last_term, last_index) > (request.last_term, request.last_index):
+            self.core.expire_election_timer()
+            if len(self._membership.voters) > self._membership.quorum:
+                self.core.delay_election(self._election_min_s / 2)
 
     def _reply_to_pre_vote(
         self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest

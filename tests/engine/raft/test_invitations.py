@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.store.v1.peer_pb2 import Append, Invitation, VoteReply, VoteRequest
+from coord.store.v1.peer_pb2 import Append, Invitation, Raft, VoteReply, VoteRequest
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.single_engine import SingleEngine
 
@@ -124,3 +124,33 @@ def test_a_leader_that_steps_down_spares_its_followers_the_timeout(seed):
     for (_, receiver), link in cluster.links.items():
         link.cut = receiver == deaf
     cluster.until(lambda: cluster.leader() not in (None, deaf), limit_s=0.3)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(("size", "limit_s"), [(3, 0.05), (5, 0.15)])
+def test_an_entry_between_pre_vote_and_vote_costs_no_election_timeout(seed, size, limit_s):
+    cluster, leader = settled(seed, size)
+    invitee = next(name for name in cluster.members if name != leader)
+    term = cluster.status(leader).raft_term
+    cluster.send(leader, invitee, Raft(raft_term=term, invitation=Invitation()))
+    cluster.links[leader, invitee].delay_s = 0.3
+    cluster.run(0.0015)
+    cluster.propose(leader, b"late")
+    cluster.until(lambda: cluster.status(leader).raft_term > term)
+    cluster.until(cluster.leader, limit_s=limit_s)
+    cluster.run(2)
+    assert [later for later in cluster.leaders if later > term] == [term + 2]
+    assert b"late" in cluster.members[invitee].commands
+
+
+def test_a_voter_with_a_newer_log_does_not_disturb_an_invitee_that_wins_without_it():
+    cluster, leader = settled(0, 5)
+    invitee, ahead, *others = (name for name in cluster.members if name != leader)
+    term = cluster.status(leader).raft_term
+    cluster.send(leader, invitee, Raft(raft_term=term, invitation=Invitation()))
+    for name in (invitee, *others):
+        cluster.links[leader, name].delay_s = 0.15
+        cluster.links[name, invitee if name != invitee else others[0]].delay_s = 0.02
+    cluster.propose(leader, b"late")
+    cluster.run(2)
+    assert (cluster.leader(), cluster.status(ahead).raft_term) == (invitee, term + 1)
