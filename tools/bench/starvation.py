@@ -17,7 +17,7 @@ TOLERANCE = 5
 """By how many points the load may be above its target. Beyond 80 %, members begin to renew less
 often, so that the load no longer shows what they ask for."""
 REMOVALS_MAX = 5
-"""After that many, any load above the target is accepted."""
+"""Each further removal widens the tolerance by a point, so that the search ends on any host."""
 NOISE = 0.2
 """Two measurements on a shared host may differ by this share. Full corrections would overshoot."""
 MEASURE_S = 4
@@ -51,8 +51,9 @@ async def set_load(cluster: LocalCluster, members: Members, percent: int) -> int
         await members.reconnect()
         lost, used = members.lost, await used_percent(all_pids(cluster, members))
         print_progress(f"{members.count} members: {used} % of a core")
-        not_above = used <= percent + TOLERANCE or members.count <= FIRST_MEMBERS
-        if members.lost > lost or (used >= percent and (not_above or removals >= REMOVALS_MAX)):
+        highest = percent + TOLERANCE + max(0, removals - REMOVALS_MAX)
+        not_above = used <= highest or members.count <= FIRST_MEMBERS
+        if members.lost > lost or (used >= percent and not_above):
             break
         removals += used > percent
         growth = min(2, (percent + TOLERANCE / 2) / max(used, 1) - 1)
