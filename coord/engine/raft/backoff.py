@@ -45,7 +45,7 @@ class Backoff:
         self._clock = clock
         self._timeout_s = settings.election_min_ms / 1000
         self._tick_s = self._timeout_s / 2
-        self._limit_s = MAX_EXTRA * self._timeout_s
+        self.limit_s = MAX_EXTRA * self._timeout_s
         self._ran_s: float | None = None
         self._stalls: deque[_Span] = deque(maxlen=SAMPLES_MAX)
         self._delays: deque[_Span] = deque(maxlen=SAMPLES_MAX)
@@ -67,10 +67,10 @@ class Backoff:
         """Limits the backoff so that a lease of this length outlasts the failover from a leader
         that dies silently. A third of the lease may have passed since the last heartbeat, and three
         append periods are left for the election and the renewal."""
-        self._limit_s = MAX_EXTRA * self._timeout_s
+        self.limit_s = MAX_EXTRA * self._timeout_s
         if lease_ms is not None:
             needed_ms = self._settings.election_max_ms + 3 * self._settings.append_period_ms
-            self._limit_s = min(self._limit_s, max(0, lease_ms * 2 // 3 - needed_ms) / 1000)
+            self.limit_s = min(self.limit_s, max(0, lease_ms * 2 // 3 - needed_ms) / 1000)
 
     def due_s(self) -> float:
         """When `observe` must be called again, so that a longer gap proves a stall."""
@@ -104,7 +104,7 @@ class Backoff:
 
     def longest_timeout_s(self) -> float:
         """As `timeout_s`, with the largest backoff that the leases allow."""
-        return self.timeout_s() + max(0.0, self._limit_s - self.extra_s)
+        return self.timeout_s() + max(0.0, self.limit_s - self.extra_s)
 
     def has_just_stalled(self) -> bool:
         """Whether a stall has ended within the shortest election timeout."""
@@ -143,10 +143,10 @@ class Backoff:
         while self._delays and self._delays[0].end_s < now_s - DELAY_WINDOW_S:
             self._delays.popleft()
         lengths = sorted(delay.length_s for delay in self._delays)
-        self.extra_s = min(self._limit_s, 2 * lengths[-2]) if len(lengths) > 1 else 0.0
+        self.extra_s = min(self.limit_s, 2 * lengths[-2]) if len(lengths) > 1 else 0.0
         recent = (n for n, at_s in self._overloaded.values() if now_s < at_s + REPORT_VALID_S)
         reports = max(recent, default=0)
         self.overload_lasts = reports > 1
         timeouts = MAX_EXTRA if self.overload_lasts else reports
-        self.overload_s = min(self._limit_s, timeouts * self._timeout_s)
+        self.overload_s = min(self.limit_s, timeouts * self._timeout_s)
         self.extra_s = max(self.extra_s, self.overload_s)

@@ -19,6 +19,8 @@ from coord.engine.raft.progress import Sent
 from coord.engine.settings import EngineSettings
 from coord.interfaces import Clock
 
+MANY_STREAMS = 24
+
 
 class SlowLinks:
     def __init__(self, settings: EngineSettings, clock: Clock, backoff: Backoff) -> None:
@@ -30,12 +32,20 @@ class SlowLinks:
         self._late: set[NodeName] = set()
         """The peers whose latest reply was late. A peer that only stalled is not among them, as it
         then replies to a recent message too."""
+        self._streams: dict[NodeName, int] = {}
         self._turn = 0
 
     @property
     def timeout_s(self) -> float:
-        """The minimum election timeout, plus this node's own stalls, and what overload explains."""
-        return self._backoff.timeout_s() - self._backoff.extra_s + self._backoff.overload_s
+        """The minimum election timeout, plus this node's own stalls, and what overload explains.
+        The replies of a peer with many members are late before it can report an overload."""
+        backoff = self._backoff
+        is_crowded = max(self._streams.values(), default=0) >= MANY_STREAMS
+        crowded_s = min(backoff.limit_s, 2 * self._interval_s) if is_crowded else 0
+        return backoff.timeout_s() - backoff.extra_s + max(backoff.overload_s, crowded_s)
+
+    def set_streams(self, peer: NodeName, streams: int) -> None:
+        self._streams[peer] = streams
 
     def record_reply(self, peer: NodeName, sent: Sent, disk_s: float = 0.0) -> None:
         """Time that is spent on syncs or behind bulk data says nothing about the link."""
@@ -50,6 +60,7 @@ class SlowLinks:
 
     def forget(self, peer: NodeName) -> None:
         self._late.discard(peer)
+        self._streams.pop(peer, None)
 
     def choose_invitee(self, voters: Sequence[NodeName]) -> NodeName | None:
         """For a leader whose majority is overdue: which of the overdue voters to invite now. It

@@ -207,6 +207,7 @@ class Stepper(ABC):
     def observe_report(self, peer: NodeName, report: peer_pb2.NodeReport) -> None:
         self._handover.observe_report(peer, report)
         self._replicator.backoff.set_overloaded(peer, report.overloaded)
+        self._replicator.slow_links.set_streams(peer, report.streams)
 
     @property
     def has_input(self) -> bool:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.store.v1.peer_pb2 import Append, Invitation, Raft, VoteReply, VoteRequest
+from coord.store.v1.peer_pb2 import Append, Invitation, NodeReport, Raft, VoteReply, VoteRequest
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.single_engine import SingleEngine
 
@@ -154,3 +154,23 @@ def test_a_voter_with_a_newer_log_does_not_disturb_an_invitee_that_wins_without_
     cluster.propose(leader, b"late")
     cluster.run(2)
     assert (cluster.leader(), cluster.status(ahead).raft_term) == (invitee, term + 1)
+
+
+@pytest.mark.parametrize(
+    ("streams", "lease_ms", "delay_s", "stays"),
+    [
+        (200, 3000, 0.28, True),
+        (200, 3000, 0.5, False),
+        (200, 800, 0.28, False),
+        (5, 3000, 0.28, False),
+    ],
+)
+def test_nodes_with_many_members_may_reply_later(streams, lease_ms, delay_s, stays):
+    cluster, leader = settled(0)
+    engine = cluster.members[leader].engine
+    engine.limit_backoff(lease_ms)
+    for name in cluster.members.keys() - {leader}:
+        engine.observe_report(name, NodeReport(streams=streams))
+    slow_down(cluster, [pair for pair in cluster.links if pair[1] == leader], delay_s)
+    cluster.run(1)
+    assert (cluster.wait_for_leader() == leader) == stays
