@@ -106,8 +106,6 @@ class Elections:
         """When the last message from a leader arrived."""
         self._leader_disconnected = False
         """The connection to the leader has closed since then."""
-        self._deposed_in_term = -1
-        """A transfer has begun this term, and this node knows no leader for it."""
         self._pre_vote_started_s = -inf
         """When this node started its last pre-vote round."""
         self._rejected: dict[NodeName, tuple[int, peer_pb2.VoteRequest]] = {}
@@ -133,7 +131,6 @@ class Elections:
         self._leader_contact_s = self._clock.engine_s()
         self._backoff.expect(leader, self._leader_contact_s)
         self._leader_disconnected = self._deferred = self._led_last = False
-        self._deposed_in_term = -1
         self._rejected.clear()
         self._yielded_term.clear()
         if not self._is_invited():
@@ -172,7 +169,7 @@ class Elections:
             return self._has_quorum(timeout_s)
         return (
             not self._leader_disconnected
-            and self._deposed_in_term != self.core.term()
+            and self.core.leader() is not None  # Otherwise a newer term has begun.
             and self._clock.engine_s() - self._leader_contact_s < timeout_s
         )
 
@@ -252,8 +249,6 @@ class Elections:
     def request_vote(self, peer: NodeName) -> None:
         """Sends a real vote request, which ends the pre-vote."""
         self._pre_vote.cancel()
-        if self._is_transferee:
-            self._deposed_in_term = self.core.term()
         self._send_request(peer, pre=False)
 
     def _send_request(self, peer: NodeName, *, pre: bool) -> None:
@@ -299,14 +294,13 @@ class Elections:
             if raft_term > self.core.term():
                 self._cancel_campaign()  # Pre-votes for the earlier term no longer count.
                 if request.transfer:
-                    self._on_transfer(raft_term, request)
+                    self._on_transfer(request)
             self.core.handle_vote_request(peer, raft_term, (request.last_term, request.last_index))
 
-    def _on_transfer(self, raft_term: int, request: peer_pb2.VoteRequest) -> None:
+    def _on_transfer(self, request: peer_pb2.VoteRequest) -> None:
         """A leader goes on proposing while it invites, so the candidate may have fallen behind
         since its pre-vote. It then deposes the leader and loses, and a follower with a newer log
         must not wait for a timeout. Among five nodes, the candidate may win without it."""
-        self._deposed_in_term = raft_term
         _, last_index, last_term = self._journal[-1]
         if not self._led_last and (last_term, last_index) > (request.last_term, request.last_index):
             self.core.expire_election_timer()

@@ -108,9 +108,7 @@ class Replicator:
         self.elections.before_tick()
         self.core.tick()
         if led and not self.core.is_leader():
-            # It has lost its majority. Followers that still hear it need not wait for a timeout.
-            for peer in self.membership.voters:
-                self._send(peer, invitation=peer_pb2.Invitation())
+            self._invite_all()  # It has lost its majority.
         self.elections.after_tick()
         for peer in self._replied:
             if self.core.is_leader() and self.core.is_connected(peer):
@@ -158,6 +156,11 @@ class Replicator:
         if len(following) + 1 == self.membership.quorum:
             return self.backoff.longest_timeout_s()
         return self.backoff.timeout_s()
+
+    def _invite_all(self) -> None:
+        """For a leader that steps down. Those that still follow it need not wait for a timeout."""
+        for peer in self.membership.voters:
+            self._send(peer, invitation=peer_pb2.Invitation())
 
     def _invite_successor(self) -> None:
         if not self._has_quorum(self.slow_links.timeout_s):
@@ -363,6 +366,8 @@ class Replicator:
     def _on_append_reply(self, peer: NodeName, raft_term: int, reply: peer_pb2.AppendReply) -> None:
         """Only replies from the current term count (D6)."""
         if raft_term > self._term():
+            if self.core.is_leader():
+                self._invite_all()  # The peer may be a candidate that the others have rejected.
             self.core.step_down(raft_term)
         if raft_term != self._term() or not self.core.is_leader():
             return

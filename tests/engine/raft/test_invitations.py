@@ -174,3 +174,16 @@ def test_nodes_with_many_members_may_reply_later(streams, lease_ms, delay_s, sta
     slow_down(cluster, [pair for pair in cluster.links if pair[1] == leader], delay_s)
     cluster.run(1)
     assert (cluster.wait_for_leader() == leader) == stays
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_leader_that_returns_between_pre_vote_and_vote_costs_no_second_timeout(seed, size):
+    cluster, leader = settled(seed, size)
+    term = cluster.status(leader).raft_term
+    for pair, link in cluster.links.items():
+        link.delay_s = link.delay_s if leader in pair else 0.01
+    cluster.stall(leader, 10)
+    cluster.until(lambda: any(one.raft_term > term for one in cluster.statuses().values()))
+    cluster.stall(leader, 0)
+    cluster.until(lambda: max(cluster.leaders) > term, limit_s=0.12)
