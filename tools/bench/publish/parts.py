@@ -42,7 +42,7 @@ STAGES = (
     (Part("outage", "outage", 440),),
     (Part("failovers", "failovers", 265),),
     (Part("writes", "writes --peers etcd,zookeeper", 90),),
-    (Part("writes-tls", "writes --peers etcd --tls", 55),),
+    (Part("writes-tls", "writes --peers etcd --tls --rounds 11", 180),),
     (Part("locks", "locks --tls", 110),),
     (Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),),
     (Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),),
