@@ -40,7 +40,7 @@ class Backoff:
 
     def __init__(self, settings: EngineSettings, clock: Clock) -> None:
         self.extra_s = 0.0
-        """Added to the election timeout, to leader stickiness and to the check-quorum timeout."""
+        """Added to the election timeout and to the check-quorum timeout."""
         self._settings = settings
         self._clock = clock
         self._timeout_s = settings.election_min_ms / 1000

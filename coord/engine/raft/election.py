@@ -164,9 +164,11 @@ class Elections:
 
     def _has_live_leader(self) -> bool:
         """There is a working leader, so votes and pre-votes are rejected."""
-        timeout_s = self._backoff.timeout_s()
         if self.core.is_leader():
-            return self._has_quorum(timeout_s)
+            return self._has_quorum(self._backoff.timeout_s())
+        # If the leader is often late, the candidate has backed off too. Otherwise the delays were
+        # this node's own, as after a restart, and must not postpone a failover.
+        timeout_s = self._backoff.timeout_s() - self._backoff.extra_s + self._backoff.overload_s
         return (
             not self._leader_disconnected
             and self.core.leader() is not None  # Otherwise a newer term has begun.

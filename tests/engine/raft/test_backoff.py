@@ -176,3 +176,13 @@ def test_a_starved_leader_that_is_cut_off_steps_down():
     cluster.cut(leader)
     starve(cluster, [leader], 4)
     assert cluster.status(leader).role is not RaftRole.LEADER
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_past_stalls_of_one_follower_do_not_delay_a_failover(seed):
+    cluster = settled(seed)
+    follower = next(name for name in cluster.members if name != cluster.leader())
+    starve(cluster, [follower], 2)
+    cluster.run(2)
+    assert cluster.status(follower).election_backoff_ms == 600
+    assert failover_s(cluster) < 0.45
