@@ -6,6 +6,7 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 
 from coord.daemon.local import LocalCluster
 from tools.bench.primaries import JOINING_PER_S, Members
@@ -70,15 +71,25 @@ async def used_percent(pids: Sequence[int]) -> int:
     return round((sum(map(cpu_ms, pids)) - before_ms) / (time.monotonic() - before_s) / 10)
 
 
+def stolen_s(core: int) -> float:
+    """For how long the hypervisor has run something else while this core had work."""
+    rows = map(str.split, Path("/proc/stat").read_text().splitlines())
+    return next(int(row[8]) for row in rows if row[0] == f"cpu{core}") / os.sysconf("SC_CLK_TCK")
+
+
 async def take_half_of_cpu(pids: Sequence[int], seconds: float) -> None:
-    """Stops the processes for half of each period, as a quota or a hypervisor does."""
+    """Stops the processes, which share a core, for half of each period, as a quota does. What a
+    hypervisor takes from them counts towards that half."""
+    (core,) = os.sched_getaffinity(pids[0])
     end_s = (running_s := time.monotonic()) + seconds
     while running_s < end_s:
+        before_s = stolen_s(core)
         await asyncio.sleep(running_s + PERIOD_S / 2 - time.monotonic())
         try:
             for pid in pids:
                 os.kill(pid, signal.SIGSTOP)
-            await asyncio.sleep(time.monotonic() - running_s)  # This process may have woken late.
+            elapsed_s = time.monotonic() - running_s  # This process may have woken late.
+            await asyncio.sleep(elapsed_s - 2 * (stolen_s(core) - before_s))
         finally:
             running_s = time.monotonic()
             for pid in pids:
