@@ -34,7 +34,7 @@ DO $$ BEGIN
     PERFORM pg_drop_replication_slot(slot_name) FROM pg_replication_slots
     WHERE slot_name = '{slot}' AND ({renew} OR restart_lsn IS NULL OR wal_status = 'lost');
     IF NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{slot}') THEN
-        PERFORM pg_create_physical_replication_slot('{slot}', true);
+        PERFORM pg_create_physical_replication_slot('{slot}', {at_once});
     END IF;
 END $$"""
 RETRY_MAX_S: Final = 30
@@ -156,8 +156,11 @@ class Cloner:
         return str(int(identifier) % 2**64), version
 
     async def _reserve_wal(self, primary: str, *, renew: bool) -> None:
-        """Makes the primary keep its WAL from now until this member streams."""
-        await self._server.query_other(primary, RESERVE_WAL.format(slot=self._slot, renew=renew))
+        """Makes the primary keep its WAL until this member streams. pg_basebackup sets the slot's
+        position itself, after a checkpoint that could invalidate an earlier one."""
+        at_once = not renew or bool(self._settings.clone_command)
+        statement = RESERVE_WAL.format(slot=self._slot, renew=renew, at_once=at_once)
+        await self._server.query_other(primary, statement)
 
     async def _stage_tablespaces(
         self, primary: str, new: Path, version: str
