@@ -72,6 +72,7 @@ class SemisyncDriver(DatabaseDriver):
         self._health = Health(self._server)
         self._examiner = Examiner(self._server, identity.id)
         self._role: PrimaryMonitor | StandbyMonitor | None = None
+        self._resumed: StandbyMonitor | None = None
         self._role_task: asyncio.Task[None] | None = None
         self._monitor_task: asyncio.Task[None] | None = None
         self._state: ServerState | None = None
@@ -117,9 +118,8 @@ class SemisyncDriver(DatabaseDriver):
         MysqlSessions(self._server, self._clock).restore()
         self._cold_start = False
         self._fallback_status = None  # The previous agent's status holds until the first read.
-        self._run(
-            PrimaryMonitor(self._context, role_context) if role_context.term else self._standby()
-        )
+        self._resumed = None if role_context.term else self._standby()
+        self._run(self._resumed or PrimaryMonitor(self._context, role_context))
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command()
@@ -152,6 +152,8 @@ class SemisyncDriver(DatabaseDriver):
         elif self._state is None:
             return self._fallback_status
         elif isinstance(self._role, StandbyMonitor):
+            if self._role is self._resumed and self._role.is_uninformed:
+                return None
             status = self._role.replication(self._state)
         else:
             status = Replication(state=ReplicationState.DISCONNECTED)

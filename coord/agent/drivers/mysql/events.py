@@ -199,9 +199,9 @@ class Events:
         if wanted is None:
             default = isinstance(self._server.settings, Mysql)
             wanted = default if record.scheduler is None else record.scheduler
-        if wanted:
+        if wanted:  # Otherwise it is off, unless a client has just started it.
             log.info("starting the event scheduler")
-        await self._control.execute(f"SET GLOBAL event_scheduler = {int(wanted)}")
+            await self._control.execute("SET GLOBAL event_scheduler = ON")
 
     async def _alter(self, event: Row, clause: str) -> None:
         """ALTER EVENT overwrites the definer and the character set with those of its session."""

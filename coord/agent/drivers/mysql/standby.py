@@ -87,6 +87,11 @@ class StandbyMonitor:
     def _joining(self) -> bool:
         return not self.following.is_set() and self._context.now() < self._joining_until
 
+    @property
+    def is_uninformed(self) -> bool:
+        """Whether its first look at the primary and the group's record is still to come."""
+        return self._source is None and self._joining()
+
     def measure_lag(self, own: ServerState) -> None:
         target = (own.history or own.applied).progress
         if self._lag is not None:

@@ -24,3 +24,16 @@ async def test_no_position_is_recorded_while_the_binary_log_is_replaced(tmp_path
         end.return_value = binlog.Position("bin.000001", 300)
     await watching
     assert Record.decode((tmp_path / RECORD).read_text()).position == ("bin.000001", 300)
+
+
+async def test_a_scheduler_that_a_client_starts_during_a_promotion_stays_on(tmp_path, monkeypatch):
+    monkeypatch.setattr(binlog, "end", AsyncMock(return_value=binlog.Position("bin.000001", 4)))
+    (tmp_path / RECORD).write_text(Record(scheduler=False).encode())
+    server = Mock(settings=mysql(tmp_path), data=tmp_path, event_scheduler=lambda: None)
+    server.query = AsyncMock(return_value=[])
+    state = [{"scheduler": "ON", "read_only": 0}]
+    server.query_each = AsyncMock(side_effect=[[state], [state, []]])
+    control = AsyncMock(server=server)
+    await Events(control, Mock(node_ms=lambda: 0)).on_primary(1)
+    control.execute.assert_not_called()
+    assert Record.decode((tmp_path / RECORD).read_text()).scheduler
