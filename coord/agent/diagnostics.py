@@ -62,6 +62,8 @@ class DiagnosticsCollector:
             examined=server_pending is not None,
             pending_settings=pending,
             settings=last.settings,
+            resources=last.resources,
+            failover_quorum=self._database.failover_quorum(),
             logins=last.logins
             if self._logins_of is self._program.process
             else types_pb2.LoginRules(),

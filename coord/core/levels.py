@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
-FEATURE_LEVEL = 10
+FEATURE_LEVEL = 11
 """The highest level that this version supports."""
 
 ALWAYS = 0
@@ -51,6 +51,8 @@ REPLACEMENT_LEVEL = 9
 """In failsafe mode, a new process can take the place of a successor that hung."""
 LOCK_OPTIONS_LEVEL = 10
 """A lock can create a temporary group and have a minimum hold."""
+FORCED_RESTART_LEVEL = 11
+"""A restart can accept the loss of what the successor lacks."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""

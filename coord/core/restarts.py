@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Final
 
 from coord.core.ids import MemberId, Term, WallMs
+from coord.core.levels import FORCED_RESTART_LEVEL, field_since
 
 RESTARTS_KEPT: Final = 5
 """Per group."""
@@ -49,6 +50,8 @@ class RestartOptions:
     allow_downtime: bool = False
     immediate: bool = False
     """It was not scheduled for later."""
+    force: bool = field_since(FORCED_RESTART_LEVEL, False)
+    """Its switchover may lose what the successor lacks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -120,17 +120,20 @@ class DatabaseCode:
     WAL_BACKLOG_FAILS = Code("Archiving the WAL of an earlier primary fails.")
     WAL_KEPT = Code("The member keeps copies of WAL that is not archived yet.")
     PROXY_HEADERS_SUSPENDED = Code("MariaDB takes no PROXY headers: an account has no password.")
+    BINARY_LOG_UNLIMITED = Code("The binary logs never expire, and no option asks for that.")
+    VOLUME_SPACE_LOW = Code("One of the database's volumes has less than 10 % and 10 GiB free.")
+    DATA_SET_ASIDE = Code("The member keeps replaced data. The group's condition stays `ok`.")
 
 
 class ReplicationCode:
-    """The agent of PostgreSQL reports these only as text, in its log and in the member's
-    `replication.detail`. They are not among the warnings of `status`."""
+    """The agent of PostgreSQL reports these, and repeats their text in `replication.detail`."""
 
     WEAK_COMMIT_DEFAULT = Code("The commits of a role or a database wait for no standby.")
     SYNC_SETTINGS_OVERRIDDEN = Code("The settings for synchronous commits do not take effect.")
     LOGICAL_SLOTS_AT_RISK = Code("Logical replication slots would not survive a failover.")
     PHYSICAL_SLOTS_AT_RISK = Code("Other programs' physical slots exist only on the primary.")
     SUBSCRIPTIONS_AT_RISK = Code("Subscriptions could miss changes in a failover.")
+    WAL_ARCHIVE_FOREIGN = Code("The archive has a later timeline than the primary's.")
     AGENT_LOGIN_FAILS = Code("The server runs, but the agent cannot log in.")
 
 

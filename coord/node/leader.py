@@ -62,7 +62,7 @@ from coord.core.levels import (
 from coord.core.planning.assignment import ended_holds
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import Succession, View
 from coord.core.progress import OwnerProgress
 from coord.core.receipts import find_missing
 from coord.core.records import replace
@@ -376,6 +376,10 @@ class Leader:
             diagnostics = types_pb2.Diagnostics.FromString(message.diagnostics)
             self._diagnostics[handle] = (message.sequence, diagnostics)
 
+    def _succession(self, session: Handle) -> Succession:
+        _, found = self._diagnostics.get(session, (0, Succession()))
+        return Succession(found.resources, found.failover_quorum)
+
     def has_report(self, session: Handle) -> bool:
         """Whether this node has received a report of the session since it became leader."""
         return session in self._report_sequence
@@ -517,6 +521,7 @@ class Leader:
             state=state,
             leases=self._leases,
             reports=self.reports,
+            succession=self._succession,
             probes=self._probes,
             owner_progress=self._progress.latest,
             reported=self._report_sequence,

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.serving import SlotState
-from coord.core.warnings import ClusterCode, GroupCode, StatusWarning
+from coord.core.warnings import ClusterCode, DatabaseCode, GroupCode, StatusWarning
 from coord.wire.warnings import warnings_of
 
 STALE_SUMMARIES = {
@@ -149,7 +149,8 @@ def _main_warning(group: types_pb2.Group) -> str:
         return f"unfit: {', '.join(unfit)}"
     if degraded := [m.id for m in group.members if m.health == types_pb2.HEALTH_DEGRADED]:
         return f"degraded: {', '.join(degraded)}"
-    return next((warning.summary for warning in warnings_of(group)), "")
+    expected = DatabaseCode.DATA_SET_ASIDE.name  # After any failover under load.
+    return next((one.summary for one in warnings_of(group) if one.code != expected), "")
 
 
 def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:

@@ -12,7 +12,8 @@ from coord.wire.warnings import add_warnings, warnings_of
 
 PENDING_MAX: Final = 32
 SETTINGS_MAX: Final = 64
-WARNINGS_MAX: Final = 4
+WARNINGS_MAX: Final = 12
+RESOURCES_MAX: Final = 16
 VALUE_BYTES: Final = 200
 LOGINS_BYTES: Final = 3000
 TOTAL_BYTES: Final = 7000
@@ -31,13 +32,16 @@ def bounded_warnings(warnings: Iterable[StatusWarning]) -> list[StatusWarning]:
 
 def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
     """A copy within the limits. Never raises: a bad status must not cost a member its lease."""
-    kept = types_pb2.Diagnostics(examined=given.examined)
+    kept = types_pb2.Diagnostics(examined=given.examined, failover_quorum=given.failover_quorum)
+    kept.resources.extend(map(_cut, given.resources[: RESOURCES_MAX - 1]))
+    if rest := given.resources[RESOURCES_MAX - 1 :]:
+        kept.resources.append(_cut(" or ".join(rest)))
     add_warnings(kept, bounded_warnings(warnings_of(given)))
     if given.HasField("logins"):
         fits = given.logins.ByteSize() <= LOGINS_BYTES  # A part of the rules would mislead.
         kept.logins.CopyFrom(given.logins if fits else types_pb2.LoginRules())
-        while kept.ByteSize() > TOTAL_BYTES:
-            del kept.warnings[-1], kept.warning_details[-1]
+    while kept.ByteSize() > TOTAL_BYTES:
+        del kept.warnings[-1], kept.warning_details[-1]
     for one in given.pending_settings[:PENDING_MAX]:
         kept.pending_settings.add(
             name=_cut(one.name),

@@ -5,6 +5,7 @@ from contextlib import closing, suppress
 
 import pytest
 
+from coord.agent.drivers.flags import Flag
 from tools.harness.databases import SQL_ERRORS, wait_for
 from tools.harness.servers import GROUP
 
@@ -116,3 +117,22 @@ def test_a_promoted_standby_applies_what_it_had_delayed(make_cluster):
     cluster.coordctl("failover", GROUP, "--to", b.name, "--yes")
     wait_for(b.writable)
     assert b.count() == 3
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb"])
+def test_a_promotion_without_progress_is_left_to_another_member(make_cluster):
+    cluster = make_cluster(synchronous="strict", lease="3s", by_progress=False)
+    a, b, c = cluster.hosts
+    b.tables["member"]["priority"], hang = 100, cluster.dir / "hang"
+    if cluster.database == "postgres":
+        b.options.append(f"restore_command=test ! -e {hang} || sleep 600; false")
+    cluster.bootstrap(a, b, c)
+    wait_for(lambda: all((host.data / Flag.VERIFIED).exists() for host in (b, c)))
+    hang.touch()
+    if cluster.database == "mariadb":
+        slow_on_b = f"INSERT INTO shop.t VALUES (SLEEP(600 * (@@port = {b.port})))"
+        a.sql("SET binlog_format = STATEMENT", slow_on_b)
+    a.crash()
+    wait_for(lambda: "promoted: " in b.log())
+    wait_for(c.writable, "the second promotion", 30)
+    assert "no progress" in b.log()

@@ -10,6 +10,7 @@ from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.postgres.standby import SLOTS_CYCLE_MS
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import wait_for
+from tools.harness.servers import GROUP
 
 pytestmark = pytest.mark.slow
 
@@ -52,10 +53,29 @@ def test_replication_with_other_systems_that_a_failover_breaks_is_warned_about(c
     receive = (cluster.bin / "pg_receivewal", "-d", source, "-S", "barman")
     cluster.spawn("receiver", *cluster.as_account, *receive, "-D", cluster.mkdir("received"))
 
-    def detail():
-        return cluster.coordctl("-o", "json", "status").stdout + a.agent("status").stdout
-
-    wait_for(lambda: "exist only on this server (barman)" in a.log())
-    wait_for(lambda: "can miss changes in a failover (feed)" in detail())
+    wait_for(lambda: "(barman)" in cluster.warning("physical_slots_at_risk"))
+    wait_for(lambda: "(feed)" in cluster.warning("subscriptions_at_risk"))
     a.sql("ALTER SUBSCRIPTION feed SET (synchronous_commit = on)")
-    wait_for(lambda: "(feed)" not in detail())
+    wait_for(lambda: not cluster.warning("subscriptions_at_risk"))
+
+
+@pytest.mark.databases("postgres")
+@pytest.mark.parametrize("move", ["switchover", pytest.param("restart", marks=pytest.mark.matrix)])
+def test_a_planned_move_that_would_lose_a_slot_must_be_forced(cluster, move):
+    a, b = cluster.a, cluster.b
+    cluster.options += ["wal_level=logical"]
+    cluster.bootstrap(a, b)
+    a.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+
+    def names_slot(*arguments):
+        result = cluster.coordctl(*arguments)
+        return "lacks the logical slot cdc" in " ".join((result.stdout + result.stderr).split())
+
+    wait_for(lambda: names_slot(move, GROUP, "--dry-run"))
+    assert names_slot("--timeout", "4s", move, GROUP)
+    assert names_slot("explain", GROUP)
+    assert names_slot("switchover", GROUP, "--force", "--dry-run")
+    assert cluster.warning("logical_slots_at_risk")
+    assert a.writable()
+    assert cluster.coordctl(move, GROUP, "--force").returncode == 0
+    assert b.writable()

@@ -188,6 +188,20 @@ class Host:
         except SQL_ERRORS:
             return False
 
+    def cancel(self, connection: Any) -> None:
+        """Cancel the connection's statement, as a driver does after a timeout."""
+        if self.cluster.database == "postgres":
+            connection.cancel_safe(timeout=5)
+        else:
+            self.sql(f"KILL QUERY {connection.thread_id()}")
+
+    def kept(self, text: str) -> bool:
+        """Whether a file has this text, in a set of replaced data that the agent never deletes."""
+        records = (json.loads(one.read_text()) for one in self.home.glob("*/replaced/*.json"))
+        sets = (Path(one["paths"][0]) for one in records if not one["expendable"])
+        files = (file for one in sets for file in one.rglob("*") if file.is_file())
+        return any(text.encode() in file.read_bytes() for file in files)
+
     def replica_status(self) -> dict[str, Any]:
         """MariaDB and MySQL only."""
         with self.connect() as connection, connection.cursor(pymysql.cursors.DictCursor) as cursor:
@@ -328,6 +342,12 @@ class Cluster:
         with closing(HTTPConnection(self.http, timeout=10)) as connection:
             connection.request("GET", "/v1/status")
             return connection.getresponse().read().decode()
+
+    def warning(self, code: str) -> str:
+        """Return the text of the group's warnings with this code."""
+        (group,) = json.loads(self.status())["groups"]
+        found = zip(group["warnings"], group["warning_details"], strict=True)
+        return " ".join(text for text, one in found if one["code"] == code)
 
     def start_coordinator(self) -> None:
         arguments = ("--config", "cluster.toml", "--node", "n1")

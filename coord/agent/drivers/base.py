@@ -139,6 +139,10 @@ class DatabaseDriver(Driver):
         """Reads the running server's settings, about once a second. An exception means unknown."""
         return Examination(pending=())
 
+    def failover_quorum(self) -> int:
+        """See the API's `Diagnostics`. 0 on a standby."""
+        return 0
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         """Problems for `coordctl status` that do not affect health. Must not block. Each change is
         sent to the nodes, so a text should not contain a counter or an age."""

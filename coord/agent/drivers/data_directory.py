@@ -48,8 +48,8 @@ T = TypeVar("T")
 class DataDirectory:
     """The caller holds the `DataDirectoryLock`. Methods raise StorageError with a remedy.
 
-    `expendable` always means: it is proven that the primary has every acknowledged commit of the
-    data that is replaced.
+    `expendable` always means: each commit of the replaced data that a client may have seen succeed
+    is on the primary, or in a log that was set aside.
     """
 
     def __init__(self, settings: Database, layout: Layout) -> None:
@@ -157,9 +157,9 @@ class DataDirectory:
     async def check_in(self) -> None:
         await self._do(Replacement.check_in)
 
-    async def keep_wal(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
+    async def keep_log(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
         """Sets copies of these files aside."""
-        await self._do(lambda disk: disk.keep_wal(paths, reason, expendable=expendable))
+        await self._do(lambda disk: disk.keep_log(paths, reason, expendable=expendable))
 
     def cancel_reinit(self) -> None:
         (self._settings.data / Flag.REINIT).unlink(missing_ok=True)

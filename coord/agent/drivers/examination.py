@@ -1,10 +1,13 @@
 """What a driver finds out about its server's settings, and the parts that all drivers share."""
 
+import asyncio
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from coord.agent.drivers.settings import Database
+from coord.agent.drivers.storage.layout import Layout, work_directories
+from coord.agent.drivers.storage.set_aside import SetAside
 from coord.api.v1.types_pb2 import LoginRules, PendingSetting
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.system import SystemClock
@@ -21,6 +24,23 @@ class Examination:
     """The values that should be equal on all members."""
     warnings: tuple[StatusWarning, ...] = ()
     logins: LoginRules = field(default_factory=LoginRules)
+    resources: tuple[str, ...] = ()
+    """What a successor must have too, and does not get by replication."""
+
+
+async def with_set_aside(found: Examination, settings: Database, layout: Layout) -> Examination:
+    """Adds a warning about the replaced data that only an operator may delete."""
+    entries = await asyncio.to_thread(
+        lambda: SetAside(settings, work_directories(settings.data.resolve(), layout)).entries()
+    )
+    if not (kept := [one for one in entries if not one.expendable]):
+        return found
+    earlier = f", and in {len(kept) - 1} more beside it" if len(kept) > 1 else ""
+    warning = DatabaseCode.DATA_SET_ASIDE(
+        "it keeps replaced data until you delete them",
+        f", in {kept[-1].paths[0]}{earlier}: {kept[-1].reason}",
+    )
+    return replace(found, warnings=(*found.warnings, warning))
 
 
 def certificate_warnings(data: Path, cert: str, ca: str | Path | None) -> tuple[StatusWarning, ...]:

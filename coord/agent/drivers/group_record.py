@@ -29,12 +29,13 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
-from coord.interfaces import Clock
+from coord.interfaces import Clock, NodeMs
 from coord.system import SystemRandomSource
 
 RPC_TIMEOUT_S = 2.0
 """For one attempt on one node."""
 TIMEOUT_MS = 5_000
+PATIENT_MS = 300_000
 SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
 
@@ -75,6 +76,7 @@ class GroupRecord:
         """Replaced by the member's."""
         self.leaving = LeavingStandby()
         self._sequence = 0
+        self._patient_until_ms = NodeMs(0)
         self._group = identity.group
         self._clock = clock
         self._rng = SystemRandomSource()
@@ -97,6 +99,24 @@ class GroupRecord:
     async def read(self) -> GroupState:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
+
+    async def leaves_to_successor(self) -> bool:
+        """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause
+        is common to all members, none would wait long enough for it to pass."""
+        if (now := self._clock.node_ms()) < self._patient_until_ms:
+            return False
+        try:
+            promotable = (await self.read()).promotable
+            members = await self.client.members(self._group)
+        except CoordError:
+            return False
+        found = any(
+            one.state == "live" and one.health != "failed"
+            for one in members
+            if one.member in promotable and not (one.slots or one.nofailover or one.drained)
+        )
+        self._patient_until_ms = now + PATIENT_MS * found
+        return found
 
     async def set_promotable(
         self, slot: int, term: int, data: str, promotable: tuple[str, ...]

@@ -43,7 +43,10 @@ class PromotionDecision:
     source: str = ""
     """With FETCH: a member."""
     expendable: bool = False
-    """With REWIND and RECLONE: the primary has every acknowledged commit of this copy."""
+    """With REWIND and RECLONE: the primary has every commit that a standby has confirmed."""
+    diverged: History = field(default_factory=History)
+    """What the primary never had. Its log must be kept even if the copy is expendable: a commit
+    whose wait was cancelled has succeeded without a standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +63,7 @@ class LineageRecord:
     confirmed: History = field(default_factory=History)
     """The part of it that a successor must have."""
     settled: tuple[str, ...] = ()
-    """Former writers or timelines whose transactions beyond `position` were never acknowledged."""
+    """Former writers or timelines whose transactions beyond `position` no standby confirmed."""
 
     @property
     def primary(self) -> str:
@@ -266,6 +269,7 @@ def following(
             action,
             f"it has transactions that the primary never had ({extra})",
             expendable=unacknowledged.contains(extra),
+            diverged=extra,
         )
     if log_missing:
         return PromotionDecision(

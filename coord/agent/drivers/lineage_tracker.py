@@ -282,6 +282,7 @@ class LineageTracker:
         confirmed: History | None = None,
         *,
         promotable: tuple[str, ...] | None = None,
+        at_once: bool = False,
     ) -> None:
         """Updates the record. Cheap enough for every cycle: it writes only changes, and positions
         about once a second. `confirmed`: on disk, and no longer waiting for a standby."""
@@ -299,7 +300,7 @@ class LineageTracker:
             if promotable is None and self._group_record.failsafe.offline:
                 return  # Waiting for a node would only delay the caller's checks.
             written = self._written
-            due = self._clock.member_ms() - self._written_ms >= REFRESH_MS
+            due = at_once or self._clock.member_ms() - self._written_ms >= REFRESH_MS
             moved = due and new != written and self._group_record.has_lineage
             if written is None or new.promotable != written.promotable or moved:
                 await self._write()

@@ -1,4 +1,4 @@
-"""Notices commits that wait for a standby which is connected but does not answer. No I/O."""
+"""Notices commits and promotions that make no progress. No I/O."""
 
 from collections.abc import Hashable, Iterable
 from typing import Final
@@ -7,6 +7,8 @@ from coord.interfaces import NodeMs
 
 STALL_MS: Final = 3000
 """Longer than a primary under `on` takes to continue without such a standby."""
+PROMOTION_STALL_MS: Final = 10_000
+"""After this long without progress, a promotion is given up if another member can take over."""
 STANDBY_STALLED: Final = (
     "commits wait for a standby that is connected but does not acknowledge them; check the "
     "standbys' servers, disks and network"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.storage.files import FREE_BYTES_MIN
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
 
@@ -24,6 +25,7 @@ INTERVAL_MS: Final = 500
 SEARCH_SHARE: Final = 100
 """Finding the volumes of a database with many tables takes at most one part in this of the time."""
 FREE_INODES_MIN: Final = 16
+AMPLE_BYTES: Final = 10 << 30
 DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.EUCLEAN)
 """Other errors, such as a missing permission, say nothing about the server's own writes."""
 
@@ -44,6 +46,7 @@ class Volumes:
         self._now = clock.node_ms
         self._found: list[Path] = []
         self._problem = ""
+        self.warnings: list[StatusWarning] = []
         self._thread: threading.Thread | None = None
         self._test_at_ms = self._search_at_ms = NodeMs(0)
 
@@ -66,8 +69,20 @@ class Volumes:
         needed = max(FREE_BYTES_MIN, self._needed())
         problems = (why_unwritable(directory, needed) for directory in self._found)
         self._problem = problem = next(filter(None, problems), "")
+        self.warnings = [*filter(None, map(_space_warning, self._found))][:1]
         self._test_at_ms = self._now() + INTERVAL_MS
         return problem
+
+
+def _space_warning(directory: Path) -> StatusWarning | None:
+    with suppress(OSError):
+        disk = os.statvfs(directory)
+        if disk.f_bavail * 10 < disk.f_blocks and disk.f_bavail * disk.f_frsize < AMPLE_BYTES:
+            return DatabaseCode.VOLUME_SPACE_LOW(
+                f"less than 10 % of the disk for {directory} is free",
+                "; the member fails when it is full. Delete old logs or replaced data",
+            )
+    return None
 
 
 def _one_per_volume(directories: Iterable[Path]) -> list[Path]:

@@ -249,28 +249,32 @@ class RemoveMemberResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class SwitchoverRequest(_message.Message):
-    __slots__ = ("group", "to", "slot", "reason", "request_id", "dry_run")
+    __slots__ = ("group", "to", "slot", "reason", "request_id", "dry_run", "force")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     group: str
     to: str
     slot: int
     reason: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
+    force: bool
+    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ..., force: bool = ...) -> None: ...
 
 class SwitchoverResponse(_message.Message):
-    __slots__ = ("header", "transition")
+    __slots__ = ("header", "transition", "losses")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TRANSITION_FIELD_NUMBER: _ClassVar[int]
+    LOSSES_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     transition: _types_pb2.Transition
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ...) -> None: ...
+    losses: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ..., losses: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FailoverRequest(_message.Message):
     __slots__ = ("group", "to", "slot", "now", "reason", "request_id", "dry_run")
@@ -453,7 +457,7 @@ class ScheduleResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., appointment: _Optional[_Union[_types_pb2.Appointment, _Mapping]] = ...) -> None: ...
 
 class RestartGroupRequest(_message.Message):
-    __slots__ = ("group", "members", "pending", "allow_downtime", "reason", "at", "delay", "request_id", "dry_run")
+    __slots__ = ("group", "members", "pending", "allow_downtime", "reason", "at", "delay", "request_id", "dry_run", "force")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     PENDING_FIELD_NUMBER: _ClassVar[int]
@@ -463,6 +467,7 @@ class RestartGroupRequest(_message.Message):
     DELAY_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     group: str
     members: _containers.RepeatedScalarFieldContainer[str]
     pending: bool
@@ -472,7 +477,8 @@ class RestartGroupRequest(_message.Message):
     delay: _duration_pb2.Duration
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., members: _Optional[_Iterable[str]] = ..., pending: bool = ..., allow_downtime: bool = ..., reason: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
+    force: bool
+    def __init__(self, group: _Optional[str] = ..., members: _Optional[_Iterable[str]] = ..., pending: bool = ..., allow_downtime: bool = ..., reason: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ..., force: bool = ...) -> None: ...
 
 class RestartGroupResponse(_message.Message):
     __slots__ = ("header", "appointment", "steps")

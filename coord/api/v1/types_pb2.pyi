@@ -337,7 +337,7 @@ class StatusWarning(_message.Message):
     def __init__(self, code: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., node: _Optional[str] = ..., router: _Optional[str] = ..., summary: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Diagnostics(_message.Message):
-    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details")
+    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details", "resources", "failover_quorum")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -351,13 +351,17 @@ class Diagnostics(_message.Message):
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     LOGINS_FIELD_NUMBER: _ClassVar[int]
     WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
+    RESOURCES_FIELD_NUMBER: _ClassVar[int]
+    FAILOVER_QUORUM_FIELD_NUMBER: _ClassVar[int]
     examined: bool
     pending_settings: _containers.RepeatedCompositeFieldContainer[PendingSetting]
     settings: _containers.ScalarMap[str, str]
     warnings: _containers.RepeatedScalarFieldContainer[str]
     logins: LoginRules
     warning_details: _containers.RepeatedCompositeFieldContainer[StatusWarning]
-    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ...) -> None: ...
+    resources: _containers.RepeatedScalarFieldContainer[str]
+    failover_quorum: int
+    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ..., resources: _Optional[_Iterable[str]] = ..., failover_quorum: _Optional[int] = ...) -> None: ...
 
 class LoginRules(_message.Message):
     __slots__ = ("known", "rules", "proxy_networks", "blocks_hosts")

@@ -7,6 +7,7 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_scheduled
 from coord.cli.commands.completion import GROUP, member_option
+from coord.cli.commands.switchover import force_option
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import FAILED, with_connection_options
 from coord.cli.output.prompts import confirm_or_exit
@@ -40,6 +41,7 @@ PRIMARY_FIRST = (
 )
 @click.option("--pending", is_flag=True, help="Restart only members that have a restart pending.")
 @at_option
+@force_option
 @click.option("--yes", is_flag=True, help="Accept downtime without a confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the history.")
 @mutating
@@ -49,6 +51,7 @@ def restart(
     members: tuple[str, ...],
     pending: bool,
     at: FutureTime | None,
+    force: bool,
     yes: bool,
     reason: str,
     change: ChangeOptions,
@@ -72,6 +75,7 @@ def restart(
         members=members,
         pending=pending,
         allow_downtime=yes,
+        force=force,
         reason=reason,
         **change.fields,
     )

@@ -19,6 +19,9 @@ SWITCHOVER_TIMEOUT_MS = 30_000
 """An owner has 10 s to release by default; after that its lease has to expire."""
 FAILOVER_TIMEOUT_MS = 90_000
 """The default maximum lease is 60 s."""
+force_option = click.option(
+    "--force", is_flag=True, help="Accept the loss of replication slots that the successor lacks."
+)
 slot_option = click.option(
     "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
 )
@@ -30,6 +33,7 @@ slot_option = click.option(
 @slot_option
 @click.option("--reason", default="", help="Recorded in the history.")
 @at_option
+@force_option
 @mutating
 def switchover(
     settings: CliSettings,
@@ -38,6 +42,7 @@ def switchover(
     slot: int,
     reason: str,
     at: FutureTime | None,
+    force: bool,
     change: ChangeOptions,
 ) -> None:
     """Move the primary role to another member in a planned switchover.
@@ -53,6 +58,8 @@ def switchover(
       coordctl switchover payments --to gateway-2 --reason "kernel update"
       coordctl switchover payments --at "2027-01-09 02:00"
     """
+    if at is not None and force:
+        raise click.UsageError("a scheduled switchover cannot be forced; omit --at or --force")
     if at is not None:
         operation = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot)
         operation.at.FromDatetime(at.at)
@@ -60,7 +67,7 @@ def switchover(
         schedule(settings, operation, change, at.delay)
         return
     request = admin_pb2.SwitchoverRequest(
-        group=group, to=to, slot=slot, reason=reason, **change.fields
+        group=group, to=to, slot=slot, reason=reason, force=force, **change.fields
     )
     cluster = connect(settings)
     response = cluster.call(
@@ -69,7 +76,13 @@ def switchover(
         default_timeout_ms=SWITCHOVER_TIMEOUT_MS + read_allowance_ms(cluster, group),
         waiting_text=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
     )
-    settings.show(response, lambda response: format_transition(response.transition, group, change))
+    settings.show(
+        response,
+        lambda response: [
+            *format_losses(response),
+            *format_transition(response.transition, group, change),
+        ],
+    )
 
 
 @click.command(cls=Command)
@@ -150,7 +163,7 @@ def confirm_failover(
     confirm_or_exit(f"Make {request.to} primary of {request.group}?")
 
 
-def format_losses(response: admin_pb2.FailoverResponse) -> list[str]:
+def format_losses(response: admin_pb2.FailoverResponse | admin_pb2.SwitchoverResponse) -> list[str]:
     return [colorize(wrap(f" ! {loss}", indent="   "), WARN) for loss in response.losses]
 
 

@@ -9,7 +9,7 @@ from coord.core.planning.ranking import FAILED, NO_REPORT, SMALL_LAG_MS, Candida
 from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
 from coord.core.serving import SlotState, slot_state
-from coord.core.state import Group
+from coord.core.state import Group, Session
 
 MEASURING_MS = 1250
 """How long it may take until a change that a standby cannot apply shows as lag in its heartbeats:
@@ -17,13 +17,22 @@ two of the agent's measurements, and one of its reports."""
 
 
 def why_behind(
-    view: View, group: Group, slot: SlotIndex, successor: Candidate, since_ms: MonoMs | None = None
+    view: View,
+    group: Group,
+    slot: SlotIndex,
+    successor: Candidate,
+    since_ms: MonoMs | None = None,
+    *,
+    force: bool = False,
 ) -> str:
     """Why the slot should not be handed to `successor` yet. Empty if it can be.
 
     A report may predate a large transaction. With `since_ms`, the time at which the move was
     requested, the successor must therefore be known to have applied everything up to that time.
+    `force` accepts what is `lacking`.
     """
+    if not force and (missing := lacking(view, group, slot, successor.session)):
+        return f"it lacks {missing}"
     if not _is_served(view, group, slot):
         return ""
     replication = successor.report.replication
@@ -42,6 +51,12 @@ def why_behind(
     if since_ms is not None and applied_ms < since_ms:
         return "it has not reported its current lag yet"
     return ""
+
+
+def lacking(view: View, group: Group, slot: SlotIndex, successor: Session) -> str:
+    """The owner's resources that a move would lose, such as replication slots."""
+    needed = view.succession(group.slots[slot].owner).resources
+    return ", ".join(r for r in needed if r not in view.succession(successor.handle).resources)
 
 
 def _is_served(view: View, group: Group, index: SlotIndex) -> bool:

@@ -11,7 +11,7 @@ from coord.core.fsm.transfers import count_slots, may_lack_data, why_ineligible_
 from coord.core.ids import GroupName, MemberId, MonoMs, SlotIndex
 from coord.core.levels import LINEAGE_LEVEL
 from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
-from coord.core.planning.catch_up import why_behind
+from coord.core.planning.catch_up import lacking, why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
@@ -98,6 +98,7 @@ def switchover(
     request_id: str = "",
     cause: Cause = Cause.SWITCHOVER,
     since_ms: MonoMs | None = None,
+    force: bool = False,
 ) -> AskRelease:
     """Builds a planned handover, which asks the owner to release. An empty `to` selects the best
     standby. If the successor only has to catch up, the Conflict has the fact `behind`, and also
@@ -135,7 +136,8 @@ def switchover(
             ranking.eligible,
             key=lambda c: (
                 bool(why_unfit(group, c.report)),
-                bool(why_behind(view, group, slot, c)),
+                bool(lacking(view, group, slot, c.session)),
+                bool(why_behind(view, group, slot, c, force=True)),
                 may_lack_data(view.state, c.session),
             ),
         ).session
@@ -148,10 +150,19 @@ def switchover(
             group=name,
             member=to,
         )
+    if not force and (missing := lacking(view, group, slot, target)):
+        raise Conflict(
+            f"'{to}' cannot take over '{name}': it lacks {missing}. '{owner.member}' stays "
+            f"primary; see coordctl status, or accept that loss: coordctl switchover {name} "
+            f"--to {to} --force",
+            group=name,
+            member=to,
+            behind=f"it lacks {missing}",
+        )
     successor = next(c for c in view.candidates(group) if c.session is target)
     unlisted = since_ms is not None and may_lack_data(view.state, target)
     # Commits would wait for a standby that is behind, so it has to catch up first.
-    if unlisted and not why_behind(view, group, slot, successor):
+    if unlisted and not why_behind(view, group, slot, successor, force=force):
         raise Conflict(
             f"'{to}' cannot take over '{name}' yet: '{owner.member}' has not made it a synchronous "
             f"standby, and stays primary; see the log of its agent, or accept data loss: "
@@ -161,7 +172,7 @@ def switchover(
             behind="it is not promotable yet",
             unlisted=to,
         )
-    if behind := why_behind(view, group, slot, successor, since_ms):
+    if behind := why_behind(view, group, slot, successor, since_ms, force=force):
         raise Conflict(
             f"'{to}' cannot take over '{name}' yet: {behind}. '{owner.member}' stays primary; try "
             f"again when coordctl status shows that '{to}' has caught up, or accept that nobody "
@@ -287,6 +298,8 @@ def list_losses(
     # The risk of overriding failsafe mode is listed below.
     if problem and not (now and problem == failsafe.why_ineligible(view.state, target)):
         losses.append(f"{target.member}: {problem}")
+    if missing := lacking(view, group, slot, target):
+        losses.append(f"{target.member} lacks {missing}")
     max_progress = view.max_progress(group)
     own = view.reports[target.handle].progress if target.handle in view.reports else -1
     if own >= 0 and max_progress > own:

@@ -1,13 +1,21 @@
 """The input to the leader's decisions: replicated state, lease clock and member reports."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from coord.core.cluster_time import WITHOUT_STEPS, Timeline
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
 from coord.core.state import Group, Member, Session, State
+
+
+class Succession(NamedTuple):
+    """The fields of a member's diagnostics that say what it takes to succeed it."""
+
+    resources: Sequence[str] = ()
+    failover_quorum: int = 0
 
 
 @dataclass(slots=True, kw_only=True)  # Not frozen, which would slow down every step.
@@ -17,6 +25,7 @@ class View:
     state: State
     leases: LeaseClock
     reports: Mapping[Handle, Report] = field(default_factory=dict)
+    succession: Callable[[Handle], Succession] = lambda _: Succession()
     probes: Mapping[Handle, Probe] = field(default_factory=dict)
     """The latest probe result for each member, in groups that have `probe` set."""
     owner_progress: Mapping[GroupName, int] = field(default_factory=dict)

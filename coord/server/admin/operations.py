@@ -29,7 +29,7 @@ from coord.node.interface import Coordinator
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
 from coord.server.admin.submit import CommandSubmitter
-from coord.server.admin.switchover import run_failover, run_switchover
+from coord.server.admin.switchover import forced_losses, run_failover, run_switchover
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
@@ -282,27 +282,30 @@ class Operations:
         self, request: admin_pb2.SwitchoverRequest, call: AdminCall
     ) -> admin_pb2.SwitchoverResponse:
         common = self._submitter.common_fields("switchover", request, call)
+        group, slot = GroupName(request.group), SlotIndex(request.slot)
+        losses = forced_losses(self._coordinator, group, slot) if request.force else {}
         index = await run_switchover(
             self._coordinator,
-            GroupName(request.group),
-            SlotIndex(request.slot),
+            group,
+            slot,
             request.to,
             reason=request.reason,
             actor=call.actor,
             request_id=common["request_id"],
             timeout_ms=call.timeout_ms,
             dry_run=request.dry_run,
+            force=request.force,
         )
         response = admin_pb2.SwitchoverResponse(header=self._headers.now())
         if request.dry_run and common["request_id"] not in self._coordinator.state.requests:
-            view, group = self._coordinator.leader_view(), GroupName(request.group)
-            (move,) = requests.switchover(view, group, SlotIndex(request.slot), request.to).asked
+            view = self._coordinator.leader_view()
+            (move,) = requests.switchover(view, group, slot, request.to, force=request.force).asked
             old = view.state.groups[group].slots[move.slot].last_member
             response.transition.moves.add(slot=move.slot, old_owner=old, new_owner=move.to)
-            return response
-        transition = await self._wait_for_confirmation(GroupName(request.group), index)
-        if transition is not None:
+        elif (transition := await self._wait_for_confirmation(group, index)) is not None:
             response.transition.CopyFrom(transition_to_proto(transition))
+        successors = (move.new_owner for move in response.transition.moves)
+        response.losses.extend(losses[one] for one in successors if one in losses)
         return response
 
     async def Failover(

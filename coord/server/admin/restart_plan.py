@@ -15,6 +15,7 @@ from coord.core.state import Cause
 from coord.core.warnings import DatabaseCode
 from coord.errors import Conflict, NotFound, Unavailable
 from coord.node.interface import Coordinator
+from coord.server.admin.switchover import forced_losses
 from coord.wire.warnings import warnings_of
 
 NO_SUCCESSOR: Final = "no other member can take over, so nothing serves until it is back"
@@ -65,6 +66,8 @@ class GroupSurvey:
         standbys = sorted(set(chosen) - set(owners), key=lambda m: (not self.has_fault(m), m))
         primary = next((m for m in self.slots if self._must_be_first(m)), None)
         if primary is None:
+            for owner in () if options.force else owners:
+                self._check_losses(owner)
             return (*map(self._standby_step, standbys), *map(self._owner_step, owners))
         lowered = [member for member in standbys if self._must_be_first(member)]
         if primary not in owners:
@@ -93,6 +96,18 @@ class GroupSurvey:
         downtime = "" if len(self.live) > 1 else NO_SUCCESSOR
         in_place = self._in_place_step(primary, downtime)
         return (*map(self._standby_step, before), in_place, *map(self._standby_step, after))
+
+    def _check_losses(self, owner: MemberId) -> None:
+        name = self.group.name
+        losses = forced_losses(self._coordinator, name, self.slots[owner])
+        standbys = sorted(self.live.keys() - self.slots.keys())
+        successors = [m for m in standbys if self._may_own(m) and self._is_promotable(m)]
+        if successors and all(member in losses for member in successors):
+            raise Conflict(
+                f"the restart of {owner} needs a switchover, but {losses[successors[0]]}; see "
+                f"coordctl status, or accept that loss: coordctl restart {name} --force",
+                group=name,
+            )
 
     def _select(self, named: tuple[MemberId, ...]) -> list[MemberId]:
         name, members = self.group.name, self._view.state.members[self.group.name]

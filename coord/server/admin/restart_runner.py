@@ -260,6 +260,7 @@ class RestartRunner:
                 reason=self._reason(step),
                 actor=restart.actor,
                 request_id=self._request_id(),
+                force=self._options.force,
             )
         except (Unavailable, OutcomeUnknown):
             raise

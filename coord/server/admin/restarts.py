@@ -55,6 +55,7 @@ class Restarts:
                 members=tuple(map(MemberId, request.members)),
                 pending=request.pending,
                 allow_downtime=request.allow_downtime,
+                force=request.force,
                 immediate=not (request.HasField("at") or request.HasField("delay")),
             ),
         )

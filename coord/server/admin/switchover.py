@@ -11,6 +11,7 @@ from typing import Final
 from coord.core.commands import Command, Transfer
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, SlotIndex
 from coord.core.planning import requests
+from coord.core.planning.catch_up import lacking
 from coord.core.planning.routers import move_allowance_ms
 from coord.core.state import Session, State
 from coord.errors import Conflict, CoordError, OutcomeUnknown, rejected_at
@@ -32,6 +33,7 @@ async def run_switchover(
     request_id: str,
     timeout_ms: int | None = None,
     dry_run: bool = False,
+    force: bool = False,
 ) -> LogIndex:
     """Asks the owner to release the slot, once the successor has caught up and is promotable. That
     may take half of the timeout, not counting the time for routers. Returns the transition's log
@@ -41,7 +43,9 @@ async def run_switchover(
     default_ms = round(SWITCHOVER_MS * coordinator.timeout_factor)
     timeout_ms = timeout_ms or default_ms + allowance_ms
     catch_up_ms = max(min(timeout_ms, default_ms), timeout_ms - allowance_ms) // 2
-    plan = partial(requests.switchover, reason=reason, actor=actor, request_id=request_id)
+    plan = partial(
+        requests.switchover, reason=reason, actor=actor, request_id=request_id, force=force
+    )
     if dry_run:
         if request_id not in view.state.requests:
             plan(view, group, slot, to)
@@ -68,6 +72,14 @@ async def run_switchover(
             view = coordinator.leader_view()
     timeout_ms = max(1, timeout_ms - (view.leases.now_ms - since_ms))
     return await _submit_and_wait(coordinator, group, slot, command, request_id, timeout_ms)
+
+
+def forced_losses(coordinator: Coordinator, name: GroupName, slot: SlotIndex) -> dict[str, str]:
+    """What a forced switchover would lose now, by successor."""
+    view = coordinator.leader_view()
+    requests.get_slot(group := requests.get_group(view, name), slot)
+    found = {one.member: lacking(view, group, slot, one) for one in view.state.sessions_in(name)}
+    return {member: f"{member} lacks {missing}" for member, missing in found.items() if missing}
 
 
 async def run_failover(

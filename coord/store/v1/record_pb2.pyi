@@ -632,16 +632,18 @@ class Appointment(_message.Message):
     def __init__(self, id: _Optional[str] = ..., group: _Optional[str] = ..., act: _Optional[int] = ..., kind: _Optional[str] = ..., slot: _Optional[int] = ..., to: _Optional[str] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., due_ms: _Optional[int] = ..., every_ms: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ..., blocked: _Optional[_Iterable[str]] = ..., begun_ms: _Optional[int] = ..., outcome: _Optional[str] = ..., restart: _Optional[_Union[RestartOptions, _Mapping]] = ...) -> None: ...
 
 class RestartOptions(_message.Message):
-    __slots__ = ("members", "pending", "allow_downtime", "immediate")
+    __slots__ = ("members", "pending", "allow_downtime", "immediate", "force")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     PENDING_FIELD_NUMBER: _ClassVar[int]
     ALLOW_DOWNTIME_FIELD_NUMBER: _ClassVar[int]
     IMMEDIATE_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedScalarFieldContainer[str]
     pending: bool
     allow_downtime: bool
     immediate: bool
-    def __init__(self, members: _Optional[_Iterable[str]] = ..., pending: bool = ..., allow_downtime: bool = ..., immediate: bool = ...) -> None: ...
+    force: bool
+    def __init__(self, members: _Optional[_Iterable[str]] = ..., pending: bool = ..., allow_downtime: bool = ..., immediate: bool = ..., force: bool = ...) -> None: ...
 
 class RestartStep(_message.Message):
     __slots__ = ("member", "method", "downtime")

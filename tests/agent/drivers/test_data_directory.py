@@ -241,13 +241,11 @@ async def test_a_reinit_request_survives_a_rewind(member):
 
 
 @pytest.mark.slow
-async def test_wal_is_kept_once_and_up_to_a_limit(member):
-    for number in range(60):
+async def test_wal_is_kept_once_for_any_number_of_failovers(member):
+    for number in range(64):
         put(member.data, [SEGMENT], str(number // 2))
-        await member.directory.keep_wal([member.data / SEGMENT], "test", expendable=False)
-    put(member.data, [SEGMENT], "one too many")
-    with pytest.raises(StorageError, match="30 sets"):
-        await member.directory.keep_wal([member.data / SEGMENT], "test", expendable=False)
+        await member.directory.keep_log([member.data / SEGMENT], "test", expendable=False)
+    assert len(list(member.root.rglob("replaced/*-wal-*.json"))) == 32
 
 
 @pytest.mark.parametrize("disk", ["wal", "disk"])

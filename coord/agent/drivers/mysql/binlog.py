@@ -2,8 +2,10 @@
 
 import re
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Final, NamedTuple
 
+from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import Row, error_number
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.server import Server
@@ -55,6 +57,27 @@ async def sizes(server: Server) -> dict[str, int]:
     """Return the files of the log, oldest first."""
     rows = await server.query("SHOW BINARY LOGS")
     return {row["Log_name"]: int(row["File_size"]) for row in rows}
+
+
+async def files_with(server: Server, wanted: History) -> list[Path]:
+    """Return the files that hold these applied transactions, or none if some may be gone."""
+    (row,) = await server.query("SELECT @@log_bin_basename AS base")
+    found = []
+    for name in reversed(await sizes(server)):
+        first = {
+            one.kind: one.text for _, one in await read(server, Position(name, FIRST_OFFSET), 3)
+        }
+        if "Gtid_list" in first:
+            before = History.mariadb(first["Gtid_list"])
+        elif "Previous_gtids" in first:
+            before = History.mysql(first["Previous_gtids"])
+        else:
+            break
+        if not before.contains(wanted):
+            found.append((server.data / row["base"]).with_name(name))
+        if (wanted - before).contains(wanted):
+            return found
+    return []
 
 
 async def entries(server: Server, start: Position | None) -> AsyncIterator[Entry]:

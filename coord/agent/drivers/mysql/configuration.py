@@ -41,6 +41,12 @@ NEVER_MS: Final = 2**31
 """The semi-synchronous timeout, 25 days. The agent decides when commits stop waiting."""
 NEVER_BLOCK: Final = 2**32 - 1
 """For max_connect_errors. A router's callers share one address, so one could lock out all."""
+EXPIRY: Final = ("expire-logs-days", "binlog-expire-logs-seconds")
+"""Two names for one setting."""
+NEW_MARIADB: Final = {EXPIRY[0]: "10"}
+"""Inherited by a copy that the agent makes. Existing binary logs may be someone's backup."""
+PURGE_REPLICAS: Final = "slave-connections-needed-for-purge"
+"""From MariaDB 11.4 on, its default keeps a standby, which has no replicas, from purging logs."""
 MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "auth_socket")
 MARIADB_INSTRUMENTS: Final = (
     "loose-performance-schema-instrument=transaction=ON",
@@ -115,6 +121,8 @@ class Configuration:
             options: Options = saved["options"]
             if saved["member"] != self._member:  # Restored from another member's backup.
                 options.pop("server-id", None)
+            if EXPIRY[1] in self.given:
+                options.pop(EXPIRY[0], None)
             return options
         if not self.adopting():
             return {}
@@ -209,6 +217,8 @@ class Configuration:
             if not any(name.endswith("performance-schema") for name in self.given):
                 options += SMALL_PERFORMANCE_SCHEMA
             options += MARIADB_INSTRUMENTS
+            if PURGE_REPLICAS not in self.given:
+                options.append(f"loose-{PURGE_REPLICAS}=0")
         options += [option for option in settings.options if canonical(option) not in managed]
         options += [f"{name}={value}" for name, value in managed.items()]
         if effective.get(SCHEDULER, "").upper() != "DISABLED":

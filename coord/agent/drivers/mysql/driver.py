@@ -14,8 +14,8 @@ from typing import Final
 from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.bootstrap import HAS_DATA
-from coord.agent.drivers.data_directory import DataDirectoryLock
-from coord.agent.drivers.examination import Examination
+from coord.agent.drivers.data_directory import MYSQL, DataDirectoryLock
+from coord.agent.drivers.examination import Examination, with_set_aside
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.client_sessions import MysqlSessions
@@ -36,6 +36,7 @@ from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
 from coord.core.replication import Replication, ReplicationState
+from coord.core.warnings import StatusWarning
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
 from coord.interfaces import Clock
 
@@ -136,7 +137,10 @@ class SemisyncDriver(DatabaseDriver):
         return problem
 
     async def examine(self) -> Examination:
-        return await self._examiner.run()
+        return await with_set_aside(await self._examiner.run(), self._server.settings, MYSQL)
+
+    def warnings(self) -> tuple[StatusWarning, ...]:
+        return tuple(self._volumes.warnings)
 
     async def startup_progress(self) -> object:
         return await self._health.startup_progress()

@@ -20,14 +20,20 @@ from coord.agent.drivers.examination import (
     certificate_warnings,
     replaced_binary,
 )
-from coord.agent.drivers.mysql.configuration import PERSISTED, PID_FILE, SCHEDULER, Configuration
+from coord.agent.drivers.mysql.configuration import (
+    EXPIRY,
+    PERSISTED,
+    PID_FILE,
+    SCHEDULER,
+    Configuration,
+)
 from coord.agent.drivers.mysql.connections import Row
 from coord.agent.drivers.mysql.logins import LoginReader
 from coord.agent.drivers.mysql.options import Options, canonical, read_option_file, sql_value
 from coord.agent.drivers.mysql.server import Server
 from coord.agent.drivers.mysql.settings import Mysql
 from coord.api.v1.types_pb2 import PendingSetting
-from coord.core.warnings import DatabaseCode
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.wire.diagnostics import WOULD_NOT_START
 
 TIMEOUT_S: Final = 5
@@ -67,7 +73,18 @@ class Examiner:
         running = {canonical(row["Variable_name"]): str(row["Value"] or "") for row in variables}
         logins = await self._logins.read(running)
         found = await self._examine(running, offsets, started)
-        return replace(found, logins=logins, warnings=found.warnings + self._logins.warnings())
+        warnings = (*found.warnings, *self._logins.warnings(), *self._check_expiry(running))
+        return replace(found, logins=logins, warnings=warnings)
+
+    def _check_expiry(self, running: Options) -> Iterator[StatusWarning]:
+        """Whoever has configured no expiry on purpose is taken to purge the logs."""
+        limits = (*EXPIRY, "max-binlog-total-size")
+        if not any(float(running.get(name) or 0) or name in self._next.given for name in limits):
+            yield DatabaseCode.BINARY_LOG_UNLIMITED(
+                "its binary logs never expire",
+                f', and will fill the disk; add "{EXPIRY[1]}=864000" to its options for ten days, '
+                f"or the value 0 if you purge them yourself",
+            )
 
     async def _examine(
         self, running: Options, offsets: list[Row], started: list[list[Row]]

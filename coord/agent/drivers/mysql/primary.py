@@ -18,6 +18,7 @@ from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql import ack_count
+from coord.agent.drivers.mysql.commit_waits import MariadbCancellations
 from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import POLL_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
@@ -153,9 +154,11 @@ class PrimaryMonitor:
     async def run(self) -> None:
         try:
             events = partial(self._context.events.on_primary, self._role_context.term)
-            await asyncio.gather(
-                repeat(self._cycle, lambda: CYCLE_S), repeat(events, lambda: EVENTS_CYCLE_S)
-            )
+            jobs = [repeat(self._cycle, lambda: CYCLE_S), repeat(events, lambda: EVENTS_CYCLE_S)]
+            waits = self._synchronous_mode != SynchronousMode.OFF
+            if waits and not isinstance(self._context.settings, Mysql):
+                jobs.append(MariadbCancellations(self._context).run())
+            await asyncio.gather(*jobs)
         finally:
             for probe in self._probes.values():
                 probe.cancel()

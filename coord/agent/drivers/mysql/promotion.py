@@ -9,8 +9,10 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.mysql.connections import Row
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.control import ReplicationControl
+from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, ReplicationControl
 from coord.agent.drivers.mysql.state import LOCK_WAIT
+from coord.agent.drivers.stalls import PROMOTION_STALL_MS
+from coord.agent.timeouts import scaled
 from coord.errors import StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -18,6 +20,10 @@ log = logging.getLogger("coord.agent")
 LOCK_CHECK_S: Final = 0.25
 IDLE_S: Final = 2
 ROW_LOCK_WAITS: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'"
+WORK: Final = """
+SHOW GLOBAL STATUS WHERE variable_name IN ('Innodb_buffer_pool_read_requests', 'Innodb_data_reads',
+  'Innodb_data_writes', 'Key_read_requests', 'Handler_update', 'Handler_delete')"""
+WORK_MIN: Final = 100
 INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
 
@@ -119,7 +125,7 @@ async def _apply_relay_log(context: Context, term: int) -> History:
     if state.history is None or not state.applied.contains(state.history):
         context.set_not_serving("it is applying the transactions that it has received")
     try:
-        return (await context.control.drain()).applied
+        return await _drain(context)
     except StorageError as error:
         group_state = await context.group_record.read()
         if not group_state.is_forced(term):
@@ -127,6 +133,32 @@ async def _apply_relay_log(context: Context, term: int) -> History:
         log.warning("promoted by an operator without its relay log: %s", error.message)
         await context.control.detach()
         return (await context.control.read()).applied
+
+
+async def _drain(context: Context) -> History:
+    """Gives up if the server does not work on its relay log, and another member can take over."""
+    draining = asyncio.create_task(context.control.drain())
+    last, least, advanced_ms = None, 0, context.now()
+    try:
+        while not (await asyncio.wait([draining], timeout=1))[0]:
+            position, work = await _replay_position(context.control), await _work(context)
+            if position != last or work is None or work >= least:
+                last, least, advanced_ms = position, (work or 0) + WORK_MIN, context.now()
+            is_stalled = context.now() - advanced_ms >= scaled(PROMOTION_STALL_MS)
+            if is_stalled and await context.group_record.leaves_to_successor():
+                context.refuse("applying its relay log makes no progress; see SHOW PROCESSLIST")
+        return draining.result().applied
+    finally:
+        draining.cancel()
+
+
+async def _work(context: Context) -> int | None:
+    """A counter that grows within a transaction too. None if it is unknown."""
+    try:
+        (rows,) = await context.server.query_each(WORK, timeout_s=READ_TIMEOUT_S)
+    except Unavailable:
+        return None
+    return sum(int(row["Value"]) for row in rows)
 
 
 def _remedy(context: Context) -> str:

@@ -12,11 +12,17 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from coord.agent.drivers.data_directory import MYSQL, DataDirectory, run_tool
-from coord.agent.drivers.mysql.configuration import NAME, PERSISTED, Configuration, write_private
+from coord.agent.drivers.mysql.configuration import (
+    NAME,
+    NEW_MARIADB,
+    PERSISTED,
+    Configuration,
+    write_private,
+)
 from coord.agent.drivers.mysql.connections import Connections, rejected
 from coord.agent.drivers.mysql.layout import DIRECTORIES, find_logs, locations
 from coord.agent.drivers.mysql.options import Options, option_file
-from coord.agent.drivers.mysql.settings import ServerSettings
+from coord.agent.drivers.mysql.settings import Mysql, ServerSettings
 from coord.agent.drivers.mysql.temporary import TemporaryServer
 from coord.agent.drivers.passwords import as_utf8
 from coord.agent.drivers.scratch import scratch_directory
@@ -134,7 +140,8 @@ class Provisioner(ABC):
     async def _stage(
         self, inherited: Options, size: int = 0, *, expendable: bool = False
     ) -> Staging:
-        inherited = self._configuration.inherited() | inherited
+        defaults = {} if isinstance(self._settings, Mysql) else NEW_MARIADB
+        inherited = defaults | self._configuration.inherited() | inherited
         options = self._configuration.effective(inherited)
         if "/" in options.get("innodb-data-file-path", ""):
             raise StorageError(

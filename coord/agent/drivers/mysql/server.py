@@ -42,6 +42,8 @@ class Server:
         self.data = settings.data
         self.endpoint = f"{settings.host}:{settings.port}"
         self.directory = DataDirectory(settings, MYSQL)
+        self.acknowledged = 0
+        """Changes when a call of `acknowledge` begins or ends."""
         self._rng = rng
         self._configuration = Configuration(settings, member)
         self._connections = Connections(settings)
@@ -175,7 +177,9 @@ class Server:
 
     async def acknowledge(self, file: str, offset: int) -> None:
         """Complete the commits up to this position. A promotable standby must have them."""
+        self.acknowledged += 1
         await self._connections.acknowledge(await self._route(""), file, offset)
+        self.acknowledged += 1
 
     async def _route(self, endpoint: str) -> str:
         """Return where to connect. With TLS the local server is reached by its socket, so that an

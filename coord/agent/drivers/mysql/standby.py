@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from pymysql.constants import CR
@@ -12,13 +13,14 @@ from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionDecision, PromotionStep, errant
-from coord.agent.drivers.mysql.binlog import Position
+from coord.agent.drivers.mysql.binlog import Position, files_with
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
 from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
+from coord.agent.drivers.mysql.settings import Mysql
 from coord.agent.drivers.mysql.state import LOCK_WAIT, ReplicaStatus, ServerState
 from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
@@ -203,7 +205,25 @@ class StandbyMonitor:
         elif decision.action is PromotionStep.WAIT:
             context.set_objection(decision.reason)
         else:
-            self._reclone(decision)
+            self._reclone(await self._keep_log(own, decision))
+
+    async def _keep_log(self, own: ServerState, decision: PromotionDecision) -> PromotionDecision:
+        """A diverged copy stays expendable only if its extra transactions can be set aside."""
+        server, extra = self._context.server, decision.diverged
+        if not decision.expendable:
+            return decision
+        self._context.set_objection(self._context.objection or decision.reason)
+        tool = "mysqlbinlog" if isinstance(server.settings, Mysql) else "mariadb-binlog"
+        reason = (
+            f"the primary never had the transactions {extra}; read them there with: {tool} -v *"
+        )
+        try:
+            if own.applied.contains(extra) and (paths := await files_with(server, extra)):
+                await server.directory.keep_log(paths, reason, expendable=False)
+                return decision
+        except StorageError as error:
+            log.warning("cannot set the binary log aside: %s", error.message)
+        return replace(decision, expendable=False)
 
     async def _check_last_primary(self) -> None:
         """In failsafe mode the primary continues without nodes. This keeps the lag known, and
@@ -392,7 +412,7 @@ class StandbyMonitor:
             if not await self._catch_up_from_peer(own, source):
                 decision = self._compare(own, source, group_state, log_missing=True)
                 # A GTID that the primary cannot find may be one that it never had.
-                expendable = decision.expendable and replica.log_purged
+                expendable = decision.expendable and replica.log_purged and not decision.diverged
                 self._reclone(
                     PromotionDecision(decision.action, decision.reason, expendable=expendable)
                 )

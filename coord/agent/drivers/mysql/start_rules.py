@@ -20,7 +20,7 @@ class Fact(Enum):
     FOREIGN = "The directory has another database than the recorded one."
     FORCED = "An operator chose the current primary."
     CANNOT_FOLLOW = "The agent has just stopped this standby in order to clone it."
-    EXPENDABLE = "It had found that the primary has every acknowledged commit of this copy."
+    EXPENDABLE = "Each commit of this copy is on the primary, or in a log that it has set aside."
     SOURCE = "Another member's promotion is complete, and the pause after a failed clone is over."
 
 

@@ -139,6 +139,7 @@ class Cloner:
             await self._rewinder.rewind(primary, expendable=expendable)
         except CannotRewind as proof:
             log.warning("cloning the data of %s: a rewind is impossible: %s", primary, proof)
+            expendable &= self._rewinder.kept_wal
             await self.clone(primary, reason=str(proof), expendable=expendable)
         self._failures = 0
 

@@ -21,7 +21,7 @@ from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext, retried
 from coord.agent.drivers.bootstrap import Bootstrap
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectoryLock
-from coord.agent.drivers.examination import Examination
+from coord.agent.drivers.examination import Examination, with_set_aside
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
@@ -143,10 +143,12 @@ class PostgresDriver(DatabaseDriver):
         return replace(status, detail=status.detail or str(self._health.warning or ""))
 
     async def examine(self) -> Examination:
-        return await self._examiner.run()
+        return await with_set_aside(await self._examiner.run(), self._server.settings, POSTGRES)
 
     def warnings(self) -> tuple[StatusWarning, ...]:
-        return self._archive.warnings
+        own = self._monitor.warnings if isinstance(self._monitor, PrimaryMonitor) else ()
+        login = filter(None, [self._health.warning])
+        return (*login, *self._archive.warnings, *own, *self._volumes.warnings)
 
     async def progress(self) -> int | None:
         if self._monitor and self._monitor.progress is not None:
@@ -220,7 +222,8 @@ class PostgresDriver(DatabaseDriver):
                 await self._clone(facts.upstream, self._problem, expendable=False)
             case Step.RECLONE:
                 repair = facts.repair
-                await self._clone(facts.upstream, repair.reason, expendable=repair.expendable)
+                expendable = repair.expendable and not repair.diverged
+                await self._clone(facts.upstream, repair.reason, expendable=expendable)
             case Step.REWIND:
                 log.info("rewinding to the data of %s", facts.upstream)
                 self._lineage.reset()
@@ -407,6 +410,7 @@ class PostgresDriver(DatabaseDriver):
         with suppress(TimeoutError):
             async with asyncio.timeout(CHECKPOINT_S):
                 await self._monitor.checkpoint()
+        self._monitor.expect_shutdown()
 
     async def _open(self, role_context: RoleContext) -> None:
         """Returns when the server accepts writes and is monitored as the primary."""
@@ -433,7 +437,8 @@ class PostgresDriver(DatabaseDriver):
                 await primary.apply_settings()
                 await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
-            await await_promotion(self._server, self.set_not_serving)
+            with closing(SqlSession(self._server)) as session:
+                await await_promotion(self._context, session)
         await self._mark(Flag.REWIND, on=False)
         await self._mark(Flag.CLONE, on=False)
         self._cloner.directory.cancel_reinit()

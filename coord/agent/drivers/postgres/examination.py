@@ -24,6 +24,7 @@ from coord.agent.drivers.postgres.configuration import AUTH_FILES
 from coord.agent.drivers.postgres.logins import LoginReader
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
+from coord.agent.drivers.postgres.slots import MEMBER_SLOT
 from coord.agent.drivers.settings import SynchronousMode
 from coord.api.v1.types_pb2 import (
     RESTART_ORDER_PRIMARY_FIRST,
@@ -53,6 +54,14 @@ PARAMETERS: Final = """
 SELECT name, context = 'postmaster', vartype = 'string', source, current_setting(name),
     coalesce(reset_val, ''), coalesce(boot_val, ''), pending_restart
 FROM pg_settings"""
+SLOTS: Final = """
+SELECT slot_type, slot_name FROM pg_replication_slots slot
+WHERE NOT temporary AND restart_lsn IS NOT NULL AND to_jsonb(slot) ->> 'invalidation_reason' IS NULL
+    AND CASE slot_type
+        WHEN 'logical' THEN NOT pg_is_in_recovery() OR to_jsonb(slot) @> '{"synced": true}'
+        ELSE pg_is_in_recovery() OR active END
+ORDER BY 1, 2"""
+"""Those that a primary's consumers use, and those with which they could go on at a standby."""
 RULES: Final = """
 SELECT line_number, type, database, user_name, address, netmask, auth_method
 FROM pg_hba_file_rules"""
@@ -94,7 +103,11 @@ class Examiner:
         running = {row[0].lower(): Parameter(*row) for row in await self._session.query(PARAMETERS)}
         rules = await self._session.query(RULES)
         found = await asyncio.to_thread(self._examine, lines, running, rules)
-        return replace(found, logins=await self._logins.read())
+        slots = await self._session.query(SLOTS)
+        resources = (
+            f"the {kind} slot {name}" for kind, name in slots if not MEMBER_SLOT.fullmatch(name)
+        )
+        return replace(found, logins=await self._logins.read(), resources=tuple(resources))
 
     def _examine(
         self, lines: list[Line], running: Mapping[str, Parameter], rules: list[tuple[object, ...]]

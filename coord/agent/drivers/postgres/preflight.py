@@ -22,6 +22,7 @@ from coord.agent.drivers.postgres.adoption import (
     patroni_member_slots,
     upstream_of,
 )
+from coord.agent.drivers.postgres.archive.foreign import foreign_timeline
 from coord.agent.drivers.postgres.conf_syntax import INCLUDES, is_true, read_text, to_int
 from coord.agent.drivers.postgres.configuration import AUTO_CONF, MANAGED_CONF, Configuration
 from coord.agent.drivers.postgres.connections import one_line
@@ -67,6 +68,8 @@ async def _check_existing(settings: Postgres) -> list[Finding]:
     ]
     if not (settings.data / MANAGED_CONF).exists():
         findings += _check_takeover(settings, configured, port)
+    if settings.upgraded_from and not (settings.data / MANAGED_CONF).exists():
+        findings += map(Finding, filter(None, [foreign_timeline(settings, 1)]))
     peers: list[str] = []
     if port:
         login, peers = await access.check_login(settings, port)

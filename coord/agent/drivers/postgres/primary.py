@@ -12,8 +12,9 @@ from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import duties, roles, slots, verify
+from coord.agent.drivers.postgres.archive.foreign import foreign_timeline
 from coord.agent.drivers.postgres.binaries import data_version
-from coord.agent.drivers.postgres.commit_waits import read_waits
+from coord.agent.drivers.postgres.commit_waits import PostgresCancellations, read_waits
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import NO_STANDBY, slot_of
 from coord.agent.drivers.postgres.session import SqlSession
@@ -33,13 +34,14 @@ from coord.agent.drivers.settings import (
 )
 from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
-from coord.core.warnings import Code, ReplicationCode
+from coord.core.warnings import Code, ReplicationCode, StatusWarning
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.interfaces import NodeMs
 
 log = logging.getLogger("coord.agent")
 
 SLOTS_CYCLE_S: Final = 1.0
+ARCHIVE_CYCLE_S: Final = 10.0
 FAST_CYCLE_S: Final = 0.05
 FAST_MS: Final = 10_000
 """For this long after the start, cycles are short while commits wait for a missing standby."""
@@ -84,6 +86,7 @@ class PrimaryMonitor(Monitor):
         self._members: list[str] = []
         self._warnings: dict[Code, str] = {}
         self._roles_due = True
+        self._cancellations: asyncio.Task[None] | None = None
 
     async def claim(
         self, group_state: GroupState, data: str, own: History, *, runs: bool = False
@@ -174,16 +177,34 @@ class PrimaryMonitor(Monitor):
         self._warn(
             ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
         )
-        self._report(await read_state(self._session))
+        self._report(state := await read_state(self._session))
         self._report_commits([name for name, *_ in await self._session.query(STANDBYS)])
         self._fast_until_ms = self._context.clock.node_ms() + FAST_MS
         self._repeat("manage synchronous standbys", self._cycle)
         self._repeat("maintain replication slots", self._maintain_slots)
         self._repeat("maintain the agents' roles", self._maintain_roles)
+        self._tasks.append(asyncio.create_task(self._check_archive(state.timeline)))
+        if self._synchronous_mode != SynchronousMode.OFF:
+            self._cancellations = asyncio.create_task(PostgresCancellations(self._context).run())
+            self._tasks.append(self._cancellations)
         if self._choice:
             self._repeat("measure the standbys' delays", partial(self._measure, self._choice))
         if promoted:  # pg_rewind reads the new timeline from pg_control.
             self._tasks.append(asyncio.create_task(self.checkpoint()))
+
+    def expect_shutdown(self) -> None:
+        """That ends the waiting commits too, but reports no success."""
+        if self._cancellations:
+            self._cancellations.cancel()
+
+    async def _check_archive(self, timeline: int) -> None:
+        with suppress(CoordError, OSError):
+            while text := await asyncio.to_thread(
+                foreign_timeline, self._server.settings, timeline
+            ):
+                self._warn(ReplicationCode.WAL_ARCHIVE_FOREIGN, text)
+                await asyncio.sleep(ARCHIVE_CYCLE_S)
+        self._warn(ReplicationCode.WAL_ARCHIVE_FOREIGN, "")
 
     async def checkpoint(self) -> None:
         session = SqlSession(self._server)
@@ -335,6 +356,10 @@ class PrimaryMonitor(Monitor):
             timeline=state.timeline,
             detail="; ".join(filter(None, self._warnings.values())),
         )
+
+    @property
+    def warnings(self) -> list[StatusWarning]:
+        return [code(text) for code, text in self._warnings.items() if text]
 
     def _warn(self, code: Code, warning: str) -> None:
         if warning and warning != self._warnings.get(code):

@@ -6,16 +6,23 @@ for conflicting queries, which has no limit with max_standby_streaming_delay = -
 
 import asyncio
 import logging
-from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
-from coord.agent.drivers.postgres.server import Server
+from coord.agent.drivers.postgres.health import RecoveryProgress
+from coord.agent.drivers.postgres.monitor import Context
+from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import CONFLICTS
+from coord.agent.drivers.stalls import PROMOTION_STALL_MS
+from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
 
-STALLED_S: Final = 60.0
+STALLED_MS: Final = 60_000
+"""The limit if no other member can take over."""
+SAMPLE_MS: Final = 500
+QUERY_S: Final = 2.0
 POLL_S: Final = 0.01
 PROGRESS: Final = """
 SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text,
@@ -29,25 +36,35 @@ WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
 themselves."""
 
 
-async def await_promotion(server: Server, waiting: Callable[[str], None]) -> None:
-    """Replay of the remaining WAL may take any time, as long as it advances. `waiting` is told what
-    the promotion waits for."""
-    last, loop = None, asyncio.get_running_loop()
-    try:
-        async with asyncio.timeout(STALLED_S) as limit:
-            while True:
-                ((in_recovery, position, wait_event),) = await server.query(PROGRESS)
-                if not in_recovery:
-                    return
-                if position != last:
-                    if last is not None:
-                        waiting("it is replaying the WAL that it has received")
-                    last = position
-                    limit.reschedule(loop.time() + STALLED_S)
-                elif wait_event in CONFLICTS and (ended := await server.query(END_TRANSACTIONS)):
-                    log.warning("a query blocks the promotion; ended %d session(s)", len(ended))
-                await asyncio.sleep(POLL_S)
-    except TimeoutError:
-        raise Unavailable(
-            f"the promotion made no progress for {STALLED_S:g} s; see the server log"
-        ) from None
+async def await_promotion(context: Context, session: SqlSession) -> None:
+    """Replay of the remaining WAL may take any time, as long as it advances."""
+    server, now = context.server, context.clock.node_ms
+    recovery, last = RecoveryProgress(server.data), None
+    advanced_ms = sampled_ms = now()
+    while True:
+        position, wait_event = last, None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(scaled(QUERY_S)):
+                ((in_recovery, position, wait_event),) = await session.query(PROGRESS)
+            if not in_recovery:
+                return
+        if position != last:
+            if last is not None:
+                context.set_not_serving("it is replaying the WAL that it has received")
+            last, advanced_ms = position, now()
+        elif wait_event in CONFLICTS and (ended := await server.query(END_TRANSACTIONS)):
+            log.warning("a query blocks the promotion; ended %d session(s)", len(ended))
+        elif now() >= sampled_ms + SAMPLE_MS:
+            sampled_ms = now()
+            if await asyncio.to_thread(recovery.advanced):  # One record can be much work.
+                advanced_ms = now()
+            await _limit_stall(context, now() - advanced_ms, wait_event)
+        await asyncio.sleep(POLL_S)
+
+
+async def _limit_stall(context: Context, stalled_ms: int, wait_event: str | None) -> None:
+    if stalled_ms < scaled(PROMOTION_STALL_MS):
+        return
+    if stalled_ms >= STALLED_MS or await context.group_record.leaves_to_successor():
+        cause = "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
+        raise Unavailable(f"the promotion made no progress for {stalled_ms // 1000} s; {cause}")

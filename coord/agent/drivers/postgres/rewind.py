@@ -72,9 +72,12 @@ class Rewinder:
         self._data = server.data
         self._directory = directory
         self._tools = tools
+        self.kept_wal = False
+        """The last attempt has set all diverged WAL aside."""
 
     async def rewind(self, primary: str, *, expendable: bool) -> None:
         """Raises CannotRewind or CoordError."""
+        self.kept_wal = False
         [(name, checkpointed, theirs, oldest)] = await self._server.query_other(primary, SOURCE)
         if checkpointed != int(name, 16):  # pg_rewind reads the timeline from the control file.
             # Before version 15, replication_role may not. The primary's agent has begun one.
@@ -96,10 +99,10 @@ class Rewinder:
         size = int(control["Bytes per WAL segment"])
         restore = await self._tools.run(self._postgres("-C", "restore_command"), quiet=True)
         restore_command = "".join(restore.check().splitlines()[-1:])
+        await self._keep_wal(fork, size, timeline)
         if _segment_start(oldest, size) > fork and not restore_command:
             raise CannotRewind("the primary no longer has the WAL since the timelines diverged")
-        await self._keep_wal(fork, size, timeline, expendable=expendable)
-        await self._pg_rewind(primary, restore_command, expendable=expendable)
+        await self._pg_rewind(primary, restore_command, expendable=expendable and self.kept_wal)
 
     def restore_standby_signal(self) -> None:
         if (self._data / Flag.WAS_STANDBY).exists():
@@ -160,17 +163,21 @@ class Rewinder:
         await self._directory.in_thread(self.restore_standby_signal)
         _raise_failure(result)
 
-    async def _keep_wal(self, fork: int, size: int, timeline: int, *, expendable: bool) -> None:
+    async def _keep_wal(self, fork: int, size: int, timeline: int) -> None:
         wal, start = self._data / "pg_wal", f"{fork >> 32:X}/{fork & 0xFFFFFFFF:X}"
         segments = await self._directory.in_thread(lambda: _segments_since(wal, fork, size))
         if not segments:
+            self.kept_wal = True
             return
-        if not expendable:
-            dump = (self._tools.path("pg_waldump"), "-p", str(wal), "-t", str(timeline))
-            found = await self._tools.run((*dump, "-s", start, "-rTransaction", "-n1"), quiet=True)
-            expendable = "rmgr:" not in found.output and bool(END_OF_WAL.search(found.output))
-        reason = f"a rewind discarded the WAL from {start} on, up to timeline {timeline}"
-        await self._directory.keep_wal(segments, reason, expendable=expendable)
+        dump = (self._tools.path("pg_waldump"), "-p", str(wal), "-t", str(timeline))
+        found = await self._tools.run((*dump, "-s", start, "-rTransaction", "-n1"), quiet=True)
+        expendable = "rmgr:" not in found.output and bool(END_OF_WAL.search(found.output))
+        reason = (
+            f"a rewind discarded the WAL from {start} on, up to timeline {timeline}; read it there "
+            f"with: pg_waldump -p . -t {timeline} -s {start}"
+        )
+        await self._directory.keep_log(segments, reason, expendable=expendable)
+        self.kept_wal = min(_segment_start(path.stem, size) for path in segments) <= fork
 
 
 def _raise_failure(result: ToolResult) -> None:

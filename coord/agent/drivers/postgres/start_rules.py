@@ -48,7 +48,7 @@ class Step(Enum):
     MARK_DIVERGED = "Set `coord.rewind`."
     KEEP_WAL = "Keep copies of the WAL that is not archived yet."
     CLONE = "Copy the source. Existing data are set aside, unless the operator has given them up."
-    RECLONE = "Copy the source, and set the data aside, as expendable if the record proves that."
+    RECLONE = "Copy the source, and set the data aside, as expendable if they are only behind."
     REWIND = "Set the diverged WAL aside and run `pg_rewind`. Clone if that proves impossible."
     FOLLOW = "Set `standby.signal`; there is nothing to rewind."
     START_AGAIN = "Start as primary, without the nodes."

@@ -9,6 +9,7 @@ Each volume's work directory may have:
 That of the data directory also has tmp/ and the small files that record the state.
 """
 
+import filecmp
 import hashlib
 import json
 import os
@@ -28,6 +29,7 @@ from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.agent.drivers.storage.layout import (
     DISCARD,
     LOST_AND_FOUND,
+    POSTGRES,
     Layout,
     Volume,
     leads_elsewhere,
@@ -35,7 +37,7 @@ from coord.agent.drivers.storage.layout import (
     volume_at,
     work_directories,
 )
-from coord.agent.drivers.storage.set_aside import DATA, REPLACED, WAL, SetAside
+from coord.agent.drivers.storage.set_aside import BINLOG, DATA, REPLACED, WAL, SetAside
 from coord.errors import StorageError
 from coord.system.files import sync_path
 from coord.system.process import boot_id
@@ -94,7 +96,7 @@ class Replacement:
             self._run(self._set_aside(volumes, LIVE, "reinit --discard", expendable=True))
             self.aside.prune(keep_newest=False)
         self.aside.prune()
-        self.aside.check_limit(DATA, adding=self._occupied(LIVE) and not expendable)
+        self.aside.check_limit(adding=self._occupied(LIVE) and not expendable)
         return self._directory(self._main, NEW)
 
     def stage_volume(self, path: Path, link: str, only: Sequence[str]) -> Path:
@@ -227,20 +229,21 @@ class Replacement:
                     digest.update(repr((str(path), status.st_size, status.st_mtime_ns)).encode())
         return digest.hexdigest()
 
-    def keep_wal(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
+    def keep_log(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
         for entry in self.aside.entries():
             copies = ((path, entry.paths[0] / path.name) for path in paths)
             if entry.expendable <= expendable and all(
-                copy.exists() and copy.read_bytes() == path.read_bytes() for path, copy in copies
+                copy.exists() and filecmp.cmp(copy, path, shallow=False) for path, copy in copies
             ):
                 return  # Kept by an earlier attempt.
-        self.aside.check_limit(WAL, adding=not expendable)
         scratch = self.scratch()
         self.require_space({scratch: sum(path.stat().st_size for path in paths)})
         for path in paths:
             self.settings.chown(Path(shutil.copy(path, scratch)))
         files.sync_tree(scratch)
-        target = self.work / REPLACED / self.aside.new_name(WAL)
+        target = (
+            self.work / REPLACED / self.aside.new_name(WAL if self.layout is POSTGRES else BINLOG)
+        )
         self.aside.record(target.name, [target], reason, expendable=expendable)
         scratch.rename(target)
         sync_path(target.parent)

@@ -21,9 +21,7 @@ from coord.system import SystemClock
 log = logging.getLogger("coord.agent")
 
 REPLACED: Final = "replaced"
-DATA, WAL = "data", "wal"
-PER_COPY: Final = {DATA: 1, WAL: 10}
-"""The limit of each kind, in multiples of `keep_replaced`. The WAL of a rewind is small."""
+DATA, WAL, BINLOG = "data", "wal", "binlog"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +64,12 @@ class SetAside:
                 *(paths[0], reason),
             )
 
-    def check_limit(self, kind: str, *, adding: bool) -> None:
-        kept = [one for one in self.entries() if one.kind == kind and not one.expendable]
-        if len(kept) + adding > self._settings.keep_replaced * PER_COPY[kind]:
+    def check_limit(self, *, adding: bool) -> None:
+        """Logs are limited only by the free space, since any failover under load leaves one."""
+        kept = [one for one in self.entries() if one.kind == DATA and not one.expendable]
+        if len(kept) + adding > self._settings.keep_replaced:
             raise StorageError(
-                f"{len(kept)} sets of replaced {kind} files may hold commits that no other member "
+                f"{len(kept)} sets of replaced data files may hold commits that no other member "
                 f"has, and keep_replaced allows no more. Raise it, or move away or delete one; the "
                 f"oldest is {', '.join(map(str, kept[0].paths))}"
             )
