@@ -366,10 +366,13 @@ class Cluster:
 
     def promotable(self) -> list[str]:
         """The last primary, and then its promotable standbys. Raises ConnectionError."""
+        return list(self.record().heirs)
+
+    def record(self) -> Any:
         try:
             with grpc.insecure_channel(self.api) as channel:
                 request = HeirsRequest(group=GROUP)
-                return list(MemberServiceStub(channel).Heirs(request, timeout=5).heirs)
+                return MemberServiceStub(channel).Heirs(request, timeout=5)
         except grpc.RpcError as error:
             raise ConnectionError(str(error)) from None
 
@@ -420,7 +423,7 @@ class Cluster:
         count = (self.settings | primary.settings).get("synchronous_count")
         if self.database == "postgres" and count:
             wait_for(lambda: listed() or len(self.promotable()) > count, "enough can be promoted")
-        elif self.database == "postgres":
+        elif self.database == "postgres" and self.settings.get("synchronous_regions") != "other":
             wait_for(listed, f"{standby} can be promoted")
 
     def logs(self, lines: int = 60) -> str:

@@ -32,7 +32,7 @@ class PostgresGroup(DatabaseGroup):
                 async with await self.connect(primary) as server:
                     cursor = await server.execute(
                         "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' "
-                        "AND application_name LIKE 'coord%%' AND (sync_state = 'sync' OR %s)",
+                        "AND application_name LIKE 'coord%%' AND (sync_priority > 0 OR %s)",
                         (self._synchronous == "off",),
                     )
                     row = await cursor.fetchone()

@@ -85,6 +85,8 @@ def read_member(
             start_timeout_ms=spec.start_timeout_ms,
         )
         database = spec.read(section, address, directory)
+        if database.synchronous_regions and not table.text("region"):
+            section.error("synchronous_regions", "needs the member's region", "set it in [member]")
         command = (kind,)  # A placeholder: the driver builds the real command.
     program = _read_program(sections.table("process"), command, default, is_database=bool(kind))
     checks = _read_checks(sections, directory)

@@ -56,6 +56,7 @@ def agent_settings(settings: Database) -> dict[str, str]:
     return {
         "synchronous": settings.synchronous_mode.name.lower(),
         "synchronous_count": str(settings.synchronous_count or "not set"),
+        "synchronous_regions": settings.synchronous_regions.name.lower(),
     }
 
 

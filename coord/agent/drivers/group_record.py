@@ -35,6 +35,9 @@ from coord.system import SystemRandomSource
 RPC_TIMEOUT_S = 2.0
 """For one attempt on one node."""
 TIMEOUT_MS = 5_000
+SLACK = " slack "
+"""Appended to the position, so that an agent without quorum commit cannot read the record. It would
+take any promotable standby for complete."""
 PATIENT_MS = 300_000
 SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
@@ -100,6 +103,10 @@ class GroupRecord:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
 
+    async def region_of(self, member: str) -> str:
+        members = await self.client.members(self._group)
+        return next((one.region for one in members if one.member == member), "")
+
     async def leaves_to_successor(self) -> bool:
         """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause
         is common to all members, none would wait long enough for it to pass."""
@@ -164,7 +171,8 @@ class GroupRecord:
             lineage=member_pb2.Lineage(
                 sequence=self._sequence,
                 writer=record.writer,
-                position=record.position.encode(),
+                position=record.position.encode()
+                + (f"{SLACK}{record.slack}" if record.slack else ""),
                 confirmed=record.confirmed.encode(),
                 settled=record.settled,
             ),
@@ -180,20 +188,22 @@ class GroupRecord:
         record = LineageRecord(promotable=promotable)
         if stored.term:
             try:
-                position, confirmed = map(History.decode, (stored.position, stored.confirmed))
+                text, _, slack = stored.position.partition(SLACK)
+                position, confirmed = map(History.decode, (text, stored.confirmed))
+                record = LineageRecord(
+                    term=stored.term,
+                    promotable=promotable,
+                    writer=stored.writer,
+                    position=position,
+                    confirmed=confirmed,
+                    settled=tuple(stored.settled),
+                    slack=int(slack or 0),
+                )
             except ValueError as error:
                 raise Unavailable(
                     f"cannot read the lineage of group {self._group} ({error}); run the same "
                     f"version of coord-agent as its last primary"
                 ) from None
-            record = LineageRecord(
-                term=stored.term,
-                promotable=promotable,
-                writer=stored.writer,
-                position=position,
-                confirmed=confirmed,
-                settled=tuple(stored.settled),
-            )
         return GroupState(
             response.data,
             promotable,

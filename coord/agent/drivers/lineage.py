@@ -21,7 +21,7 @@ class Acks(Enum):
     """Which promotable standbys a synchronous commit waits for."""
 
     ALL = auto()
-    """PostgreSQL."""
+    """PostgreSQL, except for the record's `slack`."""
     ANY = auto()
     """MariaDB and MySQL."""
 
@@ -64,6 +64,8 @@ class LineageRecord:
     """The part of it that a successor must have."""
     settled: tuple[str, ...] = ()
     """Former writers or timelines whose transactions beyond `position` no standby confirmed."""
+    slack: int = 0
+    """With PostgreSQL's quorum commit: how many promotable standbys may lack a commit."""
 
     @property
     def primary(self) -> str:
@@ -136,11 +138,14 @@ def _foreign(member: str, history: History, record: LineageRecord) -> History:
 
 def self_sufficient(me: PromotionCandidate, record: LineageRecord) -> bool:
     """Whether no other member can have an acknowledged commit that this one lacks."""
-    return me.verified and (me.acks is Acks.ALL or me.member == record.primary)
+    has_all = me.acks is Acks.ALL and not record.slack
+    return me.verified and (has_all or me.member == record.primary)
 
 
 def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> str:
     unreachable = sorted(member for member, history in holders.items() if history is None)
+    if record.slack:
+        return _short_of_quorum(me, record, holders, all_answer=not unreachable)
     if not unreachable or self_sufficient(me, record):
         return ""
     unknown = [member for member, history in holders.items() if not history]
@@ -160,6 +165,17 @@ def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -
     else:
         enough = False
     return "" if enough else f"{', '.join(unreachable)} may have newer commits; start what is down"
+
+
+def _short_of_quorum(
+    me: PromotionCandidate, record: LineageRecord, holders: Peers, *, all_answer: bool
+) -> str:
+    trusted = me.verified or me.unchanged
+    needed = record.slack + (not trusted and not all_answer)
+    if (trusted and me.member == record.primary) or sum(map(bool, holders.values())) >= needed:
+        return ""
+    silent = [one for one in record.promotable if one != me.member and not holders.get(one)]
+    return f"{', '.join(silent) or 'a removed member'} may have newer commits; start what is down"
 
 
 def _ahead(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> dict[str, History]:
@@ -186,8 +202,8 @@ def _ahead(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> dic
 def _can_fetch(
     me: PromotionCandidate, record: LineageRecord, member: str, history: History
 ) -> bool:
-    if me.history.timeline:
-        return False  # The member that is ahead takes the role instead.
+    if me.history.timeline:  # Without a fetch, the member that is ahead takes the role.
+        return bool(record.slack) and me.member != record.primary and history.contains(me.history)
     if record.writer:
         return not _foreign(member, history, record)
     return history.contains(me.history)

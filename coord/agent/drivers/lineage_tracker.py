@@ -259,6 +259,7 @@ class LineageTracker:
         promotable: tuple[str, ...],
         writer: str = "",
         replaces: str = "",
+        slack: int = 0,
     ) -> None:
         """Records this copy as the primary's: before it accepts writes, or when this agent takes
         over a server that does.
@@ -270,7 +271,9 @@ class LineageTracker:
             group_state = await self._group_record.read()
             before = group_state.record if group_state.data == data else LineageRecord()
             me = replace(self._me, history=own, forced=group_state.forced)
-            self._record = lineage.opened(me, before, term, promotable, writer)
+            self._record = replace(
+                lineage.opened(me, before, term, promotable, writer), slack=slack
+            )
             self._slot, self._data = slot, data
             await self._write(replaces)
             self.verified = True
@@ -282,6 +285,7 @@ class LineageTracker:
         confirmed: History | None = None,
         *,
         promotable: tuple[str, ...] | None = None,
+        slack: int = 0,
         at_once: bool = False,
     ) -> None:
         """Updates the record. Cheap enough for every cycle: it writes only changes, and positions
@@ -295,6 +299,7 @@ class LineageTracker:
                 position=old.position | (position or History()) | (confirmed or History()),
                 confirmed=old.confirmed | (confirmed or History()),
                 promotable=old.promotable if promotable is None else promotable,
+                slack=old.slack if promotable is None else slack,
             )
             continuity.mark(self._directory)
             if promotable is None and self._group_record.failsafe.offline:
@@ -302,7 +307,11 @@ class LineageTracker:
             written = self._written
             due = at_once or self._clock.member_ms() - self._written_ms >= REFRESH_MS
             moved = due and new != written and self._group_record.has_lineage
-            if written is None or new.promotable != written.promotable or moved:
+            if (
+                written is None
+                or (new.promotable, new.slack) != (written.promotable, written.slack)
+                or moved
+            ):
                 await self._write()
 
     async def _write(self, replaces: str = "") -> None:

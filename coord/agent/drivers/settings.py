@@ -31,6 +31,13 @@ class SynchronousMode(IntEnum):
     """Like ON, but the primary never continues alone: commits wait for a standby."""
 
 
+class SynchronousRegions(IntEnum):
+    """Where a standby may be that confirms commits (`synchronous_regions` in agent.toml)."""
+
+    ANY = 0
+    OTHER = 1
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Database:
     """A member's database server and its replication settings."""
@@ -52,6 +59,7 @@ class Database:
     synchronous_mode: SynchronousMode
     synchronous_count: int = 0
     """How many standbys a commit waits for while that many are available. 0: not set."""
+    synchronous_regions: SynchronousRegions = SynchronousRegions.ANY
     options: tuple[str, ...] = ()
     """Server settings such as "shared_buffers=1GB". They override its configuration files."""
     first_sql: Path | None = None
@@ -69,6 +77,10 @@ class Database:
     def remote_role(self) -> str:
         """The database user as which the agent logs in to other members' servers."""
         return self.role
+
+    def is_nearby(self, region: str, other: str) -> bool:
+        """Whether members in these regions must not confirm each other's commits."""
+        return self.synchronous_regions is SynchronousRegions.OTHER and other in (region, "")
 
     def as_account(self, argv: tuple[str, ...]) -> tuple[str, ...]:
         """Wraps a command so that it runs as the server's user."""
@@ -119,12 +131,10 @@ def read_database(table: Table, address: str, directory: Path, account: str) -> 
     password, other_password = read_passwords(table, "password_file", directory)
     synchronous_mode = table.choice("synchronous", SynchronousMode.OFF)
     synchronous_count = table.integer("synchronous_count", 0, least=1)
-    if synchronous_count and synchronous_mode == SynchronousMode.OFF:
-        table.error(
-            "synchronous_count",
-            'has no effect with synchronous = "off"',
-            'set synchronous to "on" or "strict"',
-        )
+    regions = table.choice("synchronous_regions", SynchronousRegions.ANY)
+    check_synchronous(
+        table, synchronous_mode, synchronous_count=synchronous_count, synchronous_regions=regions
+    )
     return {
         "data": directory / data,
         "account": account,
@@ -136,6 +146,7 @@ def read_database(table: Table, address: str, directory: Path, account: str) -> 
         "listen": table.text("listen", "*"),
         "synchronous_mode": synchronous_mode,
         "synchronous_count": synchronous_count,
+        "synchronous_regions": regions,
         "options": options,
         "first_sql": directory / first if first else None,
         "nosync": table.flag("nosync", False),
@@ -143,6 +154,13 @@ def read_database(table: Table, address: str, directory: Path, account: str) -> 
         "bootstrap_command": table.command("bootstrap_command"),
         "keep_replaced": table.integer("keep_replaced", KEEP_REPLACED, least=1),
     }
+
+
+def check_synchronous(table: Table, mode: SynchronousMode, **values: int) -> None:
+    for key, value in values.items():
+        if value and mode == SynchronousMode.OFF:
+            remedy = 'set synchronous to "on" or "strict"'
+            table.error(key, 'has no effect with synchronous = "off"', remedy)
 
 
 def _check_account(table: Table, account: str) -> None:

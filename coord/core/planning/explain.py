@@ -92,6 +92,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     blocker = ""
     if affected and not successor:
         blocker = why_blocked(view, group, group.slots[affected[0]], Cause.EXPIRED)
+    elif affected:
+        blocker = _why_no_quorum(view, group, lost)
     worst_ms, obstacle = 0, ""
     if not affected:
         if what_if:
@@ -146,6 +148,15 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )
+
+
+def _why_no_quorum(view: View, group: Group, lost: frozenset[Handle]) -> str:
+    """A database's successor would be granted the slot, and then refuse to accept writes."""
+    left = {one.member for one in view.state.sessions_in(group.name) if one.handle not in lost}
+    gone = [member for member in group.heirs if member not in left]
+    if len(group.heirs) - len(gone) >= view.succession(group.slots[0].owner).failover_quorum:
+        return ""
+    return f"the newest commits may be only on {', '.join(gone)}"
 
 
 def _describe_serve_timeout(group: Group) -> list[str]:

@@ -9,6 +9,10 @@ and a recovery from a base backup and the archive must have every acknowledged c
 
 With --synchronous-count, standbys are also slowed and frozen before and during the crashes. For
 PostgreSQL, every promotable standby must then have each commit as soon as it is acknowledged.
+--synchronous-quorum does the same with quorum commit, and alternates the quorum between 1 and 2.
+
+Further clients cancel their statements after a timeout. A commit that succeeds because of that must
+be on the primary or in a set of replaced data, and the group may wait for the member that has it.
 
 Exit status: 0 passed; 1 failed; 2 wrong usage; 3 a database is not installed.
 """
@@ -22,6 +26,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import nullcontext, suppress
 from dataclasses import asdict, dataclass, field
 from functools import partial
@@ -33,6 +38,9 @@ from tools.chaos.databases.sync_changes import SyncChanges
 from tools.harness.databases import SQL_ERRORS, Cluster, Host, wait_for
 from tools.harness.servers import DATABASES, bin_dir
 
+LOG_TAIL = 20_000
+NOTE = "commit-{0}."
+INSERT = f"INSERT INTO shop.t VALUES ({{0}}, '{NOTE}')"
 EVENTS = ("primary", "standby", "outage", "failover-outage")
 
 
@@ -42,6 +50,8 @@ class Result:
     seed: int
     rounds: list[dict[str, object]] = field(default_factory=list)
     acknowledged: int = 0
+    cancelled: int = 0
+    only_kept: int = 0
     lost: int = 0
     two_writable: int = 0
     archive_outages: int = 0
@@ -65,15 +75,21 @@ class Clients:
 
     def __init__(self, cluster: Cluster) -> None:
         self.acknowledged: list[int] = []
+        self.cancelled: list[int] = []
+        """Commits that were reported as successful, perhaps only because of a cancellation."""
+        self.only_kept: set[int] = set()
         self.two_writable = 0
         self._cluster = cluster
+        self._user = "coord" if cluster.database == "postgres" else "app"
         self._numbers = count(1)
         self._stopped = threading.Event()
         jobs: list[Callable[[], None]] = [self._watch]
         jobs += [partial(self._write, host) for host in cluster.hosts]
+        jobs += [partial(self._write_impatiently, host) for host in cluster.hosts]
         self._threads = [threading.Thread(target=job, daemon=True) for job in jobs]
 
     def start(self, primary: Host) -> None:
+        primary.sql("ALTER TABLE shop.t ADD note text")
         # Not the superuser, whom MariaDB's read_only does not stop.
         if self._cluster.database != "postgres":
             primary.sql(
@@ -86,27 +102,39 @@ class Clients:
     def stop(self) -> None:
         self._stopped.set()
 
-    def wait_for_commits(self) -> None:
+    def wait_for_commits(self, unless: Callable[[], bool] = bool) -> None:
         wanted = len(self.acknowledged) + 10
-        wait_for(lambda: len(self.acknowledged) >= wanted, "commits are acknowledged")
+        wait_for(lambda: len(self.acknowledged) >= wanted or unless(), "commits are acknowledged")
         assert all(thread.is_alive() for thread in self._threads), "a client thread has failed"
 
-    def missing(self, host: Host, among: int) -> set[int]:
-        """Which of the first acknowledged commits the server lacks."""
-        return set(self.acknowledged[:among]) - {n for (n,) in host.sql("SELECT n FROM shop.t")}
+    def missing(self, host: Host, among: set[int]) -> set[int]:
+        return among - self.only_kept - {n for (n,) in host.sql("SELECT n FROM shop.t")}
 
     def _write(self, host: Host) -> None:
-        user = "coord" if self._cluster.database == "postgres" else "app"
         while not self._stopped.wait(0.3):
             with (
                 suppress(*SQL_ERRORS),
-                host.connect(user=user) as connection,
+                host.connect(user=self._user) as connection,
                 connection.cursor() as cursor,
             ):
                 while not self._stopped.wait(0.005):
                     number = next(self._numbers)
-                    cursor.execute(f"INSERT INTO shop.t VALUES ({number})")
+                    cursor.execute(INSERT.format(number))
                     self.acknowledged.append(number)
+
+    def _write_impatiently(self, host: Host) -> None:
+        with ThreadPoolExecutor(1) as pool:
+            while not self._stopped.wait(0.5):
+                with suppress(*SQL_ERRORS), host.connect(user=self._user) as connection:
+                    while not self._stopped.wait(0.05):
+                        number = next(self._numbers)
+                        commit = pool.submit(connection.cursor().execute, INSERT.format(number))
+                        if late := wait([commit], random.choice((0.002, 0.05, 1))).not_done:
+                            with suppress(*SQL_ERRORS):
+                                host.cancel(connection)
+                        commit.result()
+                        if late:
+                            self.cancelled.append(number)
 
     def _watch(self) -> None:
         while not self._stopped.wait(0.2):
@@ -129,7 +157,8 @@ def inject(
     down = [rng.choice(standbys) if event == "standby" else primary]
     if event != "outage":
         cluster.crash(*down)
-        clients.wait_for_commits()
+        cancelled = "a commit was cancelled" in primary.log()[-LOG_TAIL:]
+        clients.wait_for_commits(lambda: cancelled and "its data is stale" in cluster.status())
     if event.endswith("outage"):
         cluster.crash()
         down = rng.sample([primary, *standbys], 3)
@@ -147,10 +176,18 @@ def inject(
 
 def verify(cluster: Cluster, clients: Clients, result: Result) -> None:
     clients.wait_for_commits()
-    among = len(clients.acknowledged)
+    among = {*clients.acknowledged, *clients.cancelled}
     (lost,) = wait_for(lambda: [clients.missing(cluster.primary(), among)], "the primary answers")
     result.lost = len(lost)
-    assert not lost, f"acknowledged commits are lost: {sorted(lost)[:10]}"
+    # MariaDB's KILL also completes the commits of other clients. MySQL's completes none.
+    excused = {"postgres": set(clients.cancelled), "mariadb": among}.get(cluster.database, set())
+    assert lost <= excused, f"acknowledged commits are lost: {sorted(lost - excused)[:10]}"
+    wait_for(
+        lambda: all(any(host.kept(NOTE.format(n)) for host in cluster.hosts) for n in lost),
+        f"commits that the primary lacks are kept: {sorted(lost)[:10]}",
+    )
+    clients.only_kept |= lost
+    result.lost, result.only_kept = 0, len(clients.only_kept)
 
     def complete() -> bool:
         standbys = [host for host in cluster.hosts if not host.writable()]
@@ -179,12 +216,14 @@ def run(
     events: Sequence[str] = EVENTS,
     lease: int = 4,
     synchronous_count: int | None = None,
+    quorum: bool = False,
 ) -> Result:
     result, rng = Result(database, seed), random.Random(seed)
     with Cluster(database, synchronous="strict", lease=f"{lease}s", max_failovers=0) as cluster:
         clients = Clients(cluster)
         archive = ArchiveFaults(cluster, seed) if database == "postgres" else None
         cluster.settings["synchronous_count"] = synchronous_count
+        cluster.settings["synchronous_quorum"] = 1 if quorum else None
         changes = SyncChanges(cluster, seed)
         try:
             cluster.bootstrap(*cluster.hosts)
@@ -199,7 +238,11 @@ def run(
                 started = time.monotonic()
                 if archive:
                     archive.before_crash()
-                with changes.running() if synchronous_count else nullcontext():
+                with changes.running() if synchronous_count or quorum else nullcontext():
+                    if quorum:
+                        cluster.settings["synchronous_quorum"] = rng.choice((1, 1, 2))
+                        cluster.primary().reload()
+                        time.sleep(rng.uniform(0, 3))
                     order = [host.name for host in inject(cluster, clients, event, rng, lease)]
                 assert not changes.violations, (
                     f"a promotable standby lacked an acknowledged commit: {changes.violations[0]}"
@@ -217,6 +260,7 @@ def run(
         finally:
             clients.stop()
         result.acknowledged, result.two_writable = len(clients.acknowledged), clients.two_writable
+        result.cancelled = len(clients.cancelled)
         result.slow_standbys, result.promotable_checks = changes.faults, changes.checks
         if not result.passed:
             result.logs = tempfile.mkdtemp(prefix=f"coord-campaign-{database}-")
@@ -255,6 +299,9 @@ def main() -> int:
         choices=(1, 2),
         help="set synchronous_count, and slow standbys down so that the synchronous ones change",
     )
+    parser.add_argument(
+        "--synchronous-quorum", action="store_true", help="the same with PostgreSQL's quorum commit"
+    )
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
     options = parser.parse_args()
     if options.rounds < 1 or options.lease < 1:
@@ -265,18 +312,24 @@ def main() -> int:
             parser.error(f"unknown database '{database}': choose from {', '.join(DATABASES)}")
         if database == "mariadb" and options.synchronous_count == 2:
             parser.error("MariaDB allows only --synchronous-count 1; name the other databases")
+        if options.synchronous_quorum and (database != "postgres" or options.synchronous_count):
+            parser.error("--synchronous-quorum is only for postgres, without --synchronous-count")
         if bin_dir(database) is None:
             parser.exit(3, f"{database} is not installed: see scripts/setup\n")
     print(f"--seed {options.seed}", file=sys.stderr)
     arguments = (options.rounds, options.seed, options.events, options.lease)
-    results = [run(one, *arguments, options.synchronous_count) for one in databases]
+    results = [
+        run(one, *arguments, options.synchronous_count, options.synchronous_quorum)
+        for one in databases
+    ]
     if options.json:
         print(json.dumps([{**asdict(one), "passed": one.passed} for one in results], indent=2))
     else:
         for one in results:
             print(
                 f"{one.database}: {len(one.rounds)} rounds, {one.acknowledged} commits, {one.lost} "
-                f"lost, two writable servers seen {one.two_writable} times: "
+                f"lost, {one.cancelled} cancelled, {one.only_kept} only in replaced data, "
+                f"two writable servers seen {one.two_writable} times: "
                 + ("passed" if one.passed else f"FAILED, logs in {one.logs}")
             )
     return 0 if all(one.passed for one in results) else 1

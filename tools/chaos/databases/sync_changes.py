@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from coord.agent.drivers.group_record import SLACK
 from tools.harness.databases import SQL_ERRORS, Cluster, Host
 from tools.harness.slow_standby import slowed
 
@@ -54,16 +55,17 @@ class SyncChanges:
                     ended.wait(rng.uniform(3, 6) if pause_s else rng.uniform(1.5, 4))
 
     def _check(self, primary: Host, ended: threading.Event) -> None:
-        """A standby that is listed after a commit was acknowledged must have that commit. A crash
-        would show a violation only if it came at that very moment."""
+        """The standbys that are listed after a commit was acknowledged must have it, except for the
+        slack. A crash would show a violation only if it came at that very moment."""
         while not ended.wait(0.3):
             with suppress(*SQL_ERRORS), primary.connect() as connection:
                 while not ended.wait(0.02):
                     (before,) = connection.execute(POSITION).fetchone()
                     connection.execute(COMMIT)
-                    listed = self._cluster.promotable()[1:]
-                    for host in (one for one in self._cluster.hosts if one.name in listed):
-                        if (stored := host.value(STORED)) is not None:
-                            self.checks += 1
-                            if stored <= before:
-                                self.violations.append(f"{host} at {stored}, commit after {before}")
+                    record = self._cluster.record()
+                    hosts = (one for one in self._cluster.hosts if one.name in record.heirs[1:])
+                    stored = {one: at for one in hosts if (at := one.value(STORED)) is not None}
+                    self.checks += len(stored)
+                    slack = int(record.lineage.position.partition(SLACK)[2] or 0)
+                    if sum(at <= before for at in stored.values()) > slack:
+                        self.violations.append(f"{stored}, commit after {before}")

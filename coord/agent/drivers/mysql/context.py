@@ -29,6 +29,8 @@ class Source(NamedTuple):
     address: str
     term: int
     state: ServerState
+    is_nearby: bool = False
+    """`synchronous_regions` keeps this member from confirming its commits."""
 
 
 class Context:
@@ -44,6 +46,7 @@ class Context:
         self.group = identity.group
         self.member = identity.id
         self.address = identity.address
+        self._region = identity.region
         self.control = control
         self.server = control.server
         self.settings = control.server.settings
@@ -119,7 +122,11 @@ class Context:
             promoted = group_state.record.term == primary.term
         else:
             promoted = state.writable or state.term == primary.term
-        return Source(primary.address, primary.term, state) if promoted else None
+        is_nearby = False
+        if self.settings.synchronous_regions:
+            region = await self.group_record.region_of(primary.member)
+            is_nearby = self.settings.is_nearby(self._region, region)
+        return Source(primary.address, primary.term, state, is_nearby) if promoted else None
 
 
 async def repeat(cycle: Callable[[], Awaitable[None]], interval_s: Callable[[], float]) -> None:

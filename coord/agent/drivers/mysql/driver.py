@@ -139,6 +139,9 @@ class SemisyncDriver(DatabaseDriver):
     async def examine(self) -> Examination:
         return await with_set_aside(await self._examiner.run(), self._server.settings, MYSQL)
 
+    def failover_quorum(self) -> int:
+        return self._role.failover_quorum if isinstance(self._role, PrimaryMonitor) else 0
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         return tuple(self._volumes.warnings)
 

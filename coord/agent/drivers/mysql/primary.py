@@ -72,6 +72,10 @@ class PrimaryMonitor:
             detail="read-only until a standby is cloned" if closed else "",
         )
 
+    @property
+    def failover_quorum(self) -> int:
+        return len(self._recorded or ()) if self._synchronous_mode == SynchronousMode.STRICT else 1
+
     async def open(self) -> None:
         """Record this server as the primary, and make it writable."""
         control, server = self._control, self._server

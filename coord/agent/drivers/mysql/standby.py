@@ -267,7 +267,9 @@ class StandbyMonitor:
         if await self._excuse(own, source, group_state, None):
             return
         if self._compare(own, source, group_state).action is PromotionStep.FOLLOW:
-            self._source = source
+            # The list of promotable standbys stands in for the regions, which only the nodes know.
+            is_nearby = bool(self._context.settings.synchronous_regions) and not self._listed
+            self._source = source = source._replace(is_nearby=is_nearby)
             self._context.set_objection(self._defect(own))
             await self._follow(own, source, group_state)
 
@@ -346,8 +348,8 @@ class StandbyMonitor:
         context, control, replica = self._context, self._control, own.replica
         settings = context.settings
         delayed = replica is not None and replica.delayed
-        acks = (
-            settings.synchronous_mode != SynchronousMode.OFF and not settings.nosync and not delayed
+        acks = settings.synchronous_mode != SynchronousMode.OFF and not (
+            settings.nosync or delayed or source.is_nearby
         )
         if own.ack_enabled != acks:
             # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its

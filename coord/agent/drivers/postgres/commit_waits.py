@@ -12,8 +12,9 @@ from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import TIMELINE
 
 WAITS: Final = """
-WITH awaited AS (SELECT * FROM pg_stat_replication WHERE sync_state = 'sync')
-SELECT pid, flush_lsn::text FROM awaited WHERE flush_lsn < pg_current_wal_flush_lsn()
+WITH awaited AS (SELECT * FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum'))
+SELECT pid, flush_lsn::text FROM awaited
+WHERE sync_state = 'sync' AND flush_lsn < pg_current_wal_flush_lsn()
 UNION ALL
 (SELECT pid, concat(xact_start, (SELECT min(replay_lsn - '0/0') FROM awaited))
 FROM pg_stat_activity WHERE wait_event = 'SyncRep' ORDER BY xact_start, pid LIMIT 1)"""

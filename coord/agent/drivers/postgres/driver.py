@@ -145,6 +145,9 @@ class PostgresDriver(DatabaseDriver):
     async def examine(self) -> Examination:
         return await with_set_aside(await self._examiner.run(), self._server.settings, POSTGRES)
 
+    def failover_quorum(self) -> int:
+        return self._monitor.failover_quorum if isinstance(self._monitor, PrimaryMonitor) else 0
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         own = self._monitor.warnings if isinstance(self._monitor, PrimaryMonitor) else ()
         login = filter(None, [self._health.warning])
@@ -448,18 +451,28 @@ class PostgresDriver(DatabaseDriver):
 
     async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
         group_state, control = await self._group_record.read(), self._server.require_control()
+        tracker, complete = self._lineage, set()
+        succeeds = group_state.record.primary != role_context.member
+        if group_state.record.slack and succeeds and isinstance(self._monitor, StandbyMonitor):
+            decision = await tracker.promotion(state.stored, role_context.term)
+            if (source := decision.source) and (target := tracker.peers[source]):
+                log.info("fetching missing WAL: %s", decision.reason)
+                state = await self._monitor.fetch(tracker.addresses[source], target)
+            complete = {m for m, has in tracker.peers.items() if has and has.contains(state.stored)}
         own = (
             group_state.record.confirmed
             if state.stored.contains(group_state.record.confirmed)
             else History()
         )
         # A writable server that the previous agent recorded has passed the checks.
-        if state.in_recovery or group_state.record.primary != role_context.member:
+        if state.in_recovery or succeeds:
             await self._require_promotable(role_context, state.stored, group_state)
         if state.in_recovery:
             own |= state.applied  # Not `stored`, which may end inside a record.
         primary = PrimaryMonitor(self._context, role_context)
-        await primary.claim(group_state, control.data, own, runs=not state.in_recovery)
+        await primary.claim(
+            group_state, control.data, own, runs=not state.in_recovery, complete=complete
+        )
         return primary
 
     async def _require_promotable(
@@ -482,4 +495,7 @@ class PostgresDriver(DatabaseDriver):
         if reason and not group_state.is_forced(role_context.term):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
+        if decision.action is PromotionStep.FETCH:
+            failure = f"it cannot fetch its missing WAL; promote {decision.source}"
+            return "" if group_state.is_forced(role_context.term) else failure
         return "" if decision.action is PromotionStep.PROMOTE else decision.reason

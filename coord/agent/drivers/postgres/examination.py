@@ -116,6 +116,7 @@ class Examiner:
         limits = {name: to_int(overrides[name]) for name in parameters.LIMITS}
         settings = agent_settings(server.settings) | _compared(running)
         settings |= {name: str(value) for name, value in limits.items()}
+        settings["synchronous_quorum"] = str(server.settings.synchronous_quorum or "not set")
         settings["pg_hba.conf"] = _describe_rules(rules, server.settings.role)
         errors = [f"{line.file}, line {line.number}" for line in _invalid(lines, running)]
         errors += [f"pg_hba.conf, line {rule[0]}" for rule in rules if rule[1] is None]

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import signal
+from collections.abc import Set
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -16,6 +17,7 @@ from coord.agent.drivers.postgres.archive.foreign import foreign_timeline
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.commit_waits import PostgresCancellations, read_waits
 from coord.agent.drivers.postgres.monitor import Context, Monitor
+from coord.agent.drivers.postgres.quorum import QuorumStandbys
 from coord.agent.drivers.postgres.server import NO_STANDBY, slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.standby_delays import StandbyDelays
@@ -25,12 +27,12 @@ from coord.agent.drivers.postgres.sync_standbys import (
     SetPromotable,
     SyncStandbys,
     WaitFor,
-    needs_pause,
 )
 from coord.agent.drivers.settings import (
     AWAITED_STANDBY_MISSING,
     NO_SYNCHRONOUS_STANDBY,
     SynchronousMode,
+    SynchronousRegions,
 )
 from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
@@ -84,25 +86,62 @@ class PrimaryMonitor(Monitor):
         self._stalled = False
         self._fast_until_ms = NodeMs(0)
         self._members: list[str] = []
+        self._nearby: set[str] = set()
+        """Those that `synchronous_regions` keeps from confirming commits."""
         self._warnings: dict[Code, str] = {}
         self._roles_due = True
         self._cancellations: asyncio.Task[None] | None = None
 
+    @property
+    def failover_quorum(self) -> int:
+        return self._sync.slack + 1
+
     async def claim(
-        self, group_state: GroupState, data: str, own: History, *, runs: bool = False
+        self,
+        group_state: GroupState,
+        data: str,
+        own: History,
+        *,
+        runs: bool = False,
+        complete: Set[str] = frozenset(),
     ) -> None:
-        """Records this copy as the primary's. `runs`: it already accepts writes."""
+        """Records this copy as the primary's. `runs`: it already accepts writes. `complete`: the
+        members that have all that it has."""
+        context, settings = self._context, self._server.settings
+        if settings.synchronous_quorum and group_state.has_lineage:
+            count = settings.synchronous_quorum
+            self._sync = QuorumStandbys(context.identity.id, self._synchronous_mode, count=count)
+        if settings.synchronous_regions is SynchronousRegions.OTHER:
+            await self._read_members()
         replaces = group_state.data if group_state.data != data else ""
-        now = self._context.clock.node_ms()
-        promotable = self._sync.inherit(now, () if replaces else group_state.promotable)
-        await self._context.lineage.open(
-            self._slot, self.term, data, own, promotable=promotable, replaces=replaces
+        sync, before = self._sync, () if replaces else group_state.promotable
+        before = (*before[:1], *(one for one in before[1:] if one not in self._nearby))
+        promotable = sync.inherit(
+            context.clock.node_ms(), before, group_state.record.slack, complete
         )
-        self._sync.begin(promotable, runs=runs)
+        await context.lineage.open(
+            self._slot,
+            self.term,
+            data,
+            own,
+            promotable=promotable,
+            replaces=replaces,
+            slack=sync.slack,
+        )
+        sync.begin(promotable, runs=runs)
         self._log_promotable()
 
-    async def write_settings(self, awaited: tuple[str, ...] | None = None) -> None:
-        awaited = self._sync.awaited if awaited is None else awaited
+    def _member_of(self, slot: str) -> str:
+        """For a name that is no member's, that name."""
+        known = (*self._members, *self._sync.promotable, *self._sync.awaited)
+        return next((one for one in known if slot_of(one) == slot), slot)
+
+    @property
+    def _awaited(self) -> WaitFor:
+        return WaitFor(self._sync.awaited, self._sync.awaited_slack)
+
+    async def write_settings(self, awaited: WaitFor | None = None) -> None:
+        awaited = awaited or self._awaited
         server = self._server
         options = {}
         if server.marked(Flag.RECOVERY):  # Archive recovery does not start without a command.
@@ -110,47 +149,52 @@ class PrimaryMonitor(Monitor):
             options["restore_command"] = configured or "false"
         if (data_version(server.data) or 0) >= slots.SLOT_SYNC_VERSION:
             # The consumer of a failover slot must not get ahead of a possible successor.
-            successors = sorted({*awaited, *self._sync.promotable[1:]} - {PAUSED})
+            successors = sorted({*awaited.members, *self._sync.promotable[1:]} - {PAUSED})
             names = ",".join(map(slot_of, successors))
             options["synchronized_standby_slots"] = names
 
         def write() -> None:
             server.runtime_options = options
-            server.configure_primary(awaited)
+            server.configure_primary(awaited.members, awaited.slack)
 
         await self._context.write(write)
 
-    async def apply_settings(self, awaited: tuple[str, ...] | None = None) -> None:
+    async def apply_settings(self, awaited: WaitFor | None = None) -> None:
         """Raises ConfigError if the server ignores them, and Unavailable if someone has changed
         them again meanwhile."""
-        awaited = self._sync.awaited if awaited is None else awaited
+        awaited = awaited or self._awaited
         await self._pause_commits(awaited)
         await self._apply(awaited)
 
-    async def _pause_commits(self, awaited: tuple[str, ...]) -> None:
-        """Takes every WAL sender off the list first, if `needs_pause`. Goes by what the server has,
+    async def _pause_commits(self, awaited: WaitFor) -> None:
+        """Takes every WAL sender off the list first, if `must_pause`. Goes by what the server has,
         which the previous agent or a step that failed may have changed."""
         if not self._accepts_writes:
             return
-        current, new = (await self._read_settings()).awaited, set(map(slot_of, awaited))
-        if not current or current == new:
+        current = await self._read_settings()
+        new = set(map(slot_of, awaited.members)), awaited.slack
+        if not current.awaited or (current.awaited, current.slack) == new:
             return
-        senders = {name for (name,) in await self._session.query(LISTED_SENDERS)}
-        if not needs_pause((current | senders) - {slot_of(PAUSED), NO_STANDBY}, new):
+        listed = current.awaited - {slot_of(PAUSED), NO_STANDBY}
+        senders = {*map(self._member_of, listed), *await self._read_senders()}
+        if not self._sync.must_pause(senders, len(listed) - current.slack, awaited):
             return
-        await self._apply((PAUSED,))
+        await self._apply(WaitFor((PAUSED,)))
         for delay in verify.RELOAD_DELAYS_S:
             await asyncio.sleep(delay)
-            if not (late := await self._session.query(LISTED_SENDERS)):
+            if not (late := await self._read_senders()):
                 return
-        raise Unavailable(f"the WAL sender for {late[0][0]} does not reload its configuration")
+        raise Unavailable(f"the WAL sender for {late[0]} does not reload its configuration")
 
-    async def _apply(self, awaited: tuple[str, ...]) -> None:
+    async def _read_senders(self) -> list[str]:
+        return [self._member_of(name) for (name,) in await self._session.query(LISTED_SENDERS)]
+
+    async def _apply(self, awaited: WaitFor) -> None:
         await self.write_settings(awaited)
         fingerprint = self._server.configuration.fingerprint()
         # Writes nothing, unless a change came between the write and the fingerprint.
         await self._write_and_reload(awaited)
-        mismatch = await self._settings.await_reload(awaited, fingerprint)
+        mismatch = await self._settings.await_reload(awaited.members, fingerprint, awaited.slack)
         self.problem = mismatch and (
             f"the server ignores the agent's settings: {mismatch}. Remove that setting, or fix "
             f"the errors in: SELECT * FROM pg_file_settings"
@@ -158,7 +202,7 @@ class PrimaryMonitor(Monitor):
         if mismatch:
             raise ConfigError(self.problem)
 
-    async def _write_and_reload(self, awaited: tuple[str, ...] | None = None) -> None:
+    async def _write_and_reload(self, awaited: WaitFor | None = None) -> None:
         await self.write_settings(awaited)
         if self._accepts_writes:  # The reload ends an override that nobody may have seen yet.
             await self._read_settings()
@@ -168,7 +212,7 @@ class PrimaryMonitor(Monitor):
         """Also notes the standbys that commits do not wait for."""
         sync, settings = self._sync, await self._settings.read()
         if settings.awaited != {slot_of(PAUSED)}:
-            sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
+            sync.observe(set(map(self._member_of, settings.awaited)), settings.slack)
         return settings
 
     async def start(self, *, promoted: bool = False) -> None:
@@ -215,6 +259,11 @@ class PrimaryMonitor(Monitor):
     async def _cycle(self) -> float | None:
         sync = self._sync
         names = {slot_of(one): one for one in (*self._members, *sync.promotable, *sync.awaited)}
+        names = {slot: one for slot, one in names.items() if one not in self._nearby}
+        sync.bypassed(self._nearby.intersection(sync.awaited))
+        if isinstance(sync, QuorumStandbys):
+            sync.senders = set(senders := await self._read_senders())
+            sync.bypassed([one for one in sync.senders if senders.count(one) > 1])
         found = [row for row in await self._session.query(STANDBYS) if row[0] in names]
         streaming = {names[name]: flushed for name, flushed, _ in found}
         # Read after the standbys: one that is admitted must have everything up to here.
@@ -256,10 +305,14 @@ class PrimaryMonitor(Monitor):
         a lost one stays on that list if it is the last under `strict`, or if no node answers."""
         present = [slot_of(one) in connected for one in self._sync.awaited]
         reason = ""
-        available = bool(connected) if self._choice else any(present)  # Any can replace a lost one.
+        replaces_lost = self._choice or isinstance(self._sync, QuorumStandbys)
+        available = bool(connected) if replaces_lost else any(present)
         if self._synchronous_mode == SynchronousMode.STRICT and not available:
             reason = NO_SYNCHRONOUS_STANDBY
-        elif self._context.group_record.failsafe.offline and not all(present):
+        elif (
+            self._context.group_record.failsafe.offline
+            and present.count(False) > self._sync.awaited_slack
+        ):
             reason = AWAITED_STANDBY_MISSING
         elif self._stalled:
             reason = STANDBY_STALLED
@@ -268,14 +321,16 @@ class PrimaryMonitor(Monitor):
 
     async def _verify(self) -> None:
         sync, settings = self._sync, await self._read_settings()
-        mismatch = settings.primary_mismatch(self._synchronous_mode, sync.awaited)
+        mismatch = settings.primary_mismatch(
+            self._synchronous_mode, sync.awaited, sync.awaited_slack
+        )
         if problem := mismatch or verify.pending_override(self._server):
             if sync.applied:
                 log.warning("%s; restoring the agent's setting", problem)
             sync.applied = False
             # At once, because the next step may have to wait for the coordinator.
             with suppress(CoordError, OSError):
-                await self._pause_commits(sync.awaited)
+                await self._pause_commits(self._awaited)
                 await self._write_and_reload()
 
     async def _update_without_leaving(self, position: int, streaming: dict[str, int]) -> None:
@@ -298,7 +353,7 @@ class PrimaryMonitor(Monitor):
             sync.tried(step)
             match step:
                 case SetPromotable(members):
-                    await self._context.lineage.refresh(promotable=members)
+                    await self._context.lineage.refresh(promotable=members, slack=step.slack)
                     sync.done(step)
                     self._log_promotable()
                     if (
@@ -307,13 +362,15 @@ class PrimaryMonitor(Monitor):
                     ):
                         sync.applied = False  # synchronized_standby_slots follows this list.
                 case WaitFor(members):
-                    await self.apply_settings(members)
+                    await self.apply_settings(step)
                     sync.done(step)
-                    log.info("synchronous standbys: %s", ", ".join(members) or "none")
+                    quorum = f"any {len(members) - step.slack} of " if step.slack else ""
+                    log.info("synchronous standbys: %s%s", quorum, ", ".join(members) or "none")
                     now = clock.node_ms()
 
     async def _record(self, state: ServerState, streaming: dict[str, int]) -> None:
-        confirmed = min([state.applied_lsn, *(streaming.get(one, 0) for one in self._sync.awaited)])
+        flushed = sorted(streaming.get(one, 0) for one in self._sync.awaited)
+        confirmed = min([state.applied_lsn, *flushed[self._sync.awaited_slack :]])
         # A flush that ends with a page may end inside a record, which recovery would discard.
         complete = state.history_at(confirmed) if confirmed % WAL_PAGE else None
         await self._context.lineage.refresh(state.applied, complete)
@@ -324,14 +381,19 @@ class PrimaryMonitor(Monitor):
         if len(sample) > 1:
             choice.add_sample(self._context.clock.node_ms(), sample)
 
-    async def _maintain_slots(self) -> float:
-        if self._context.group_record.failsafe.offline:
-            return SLOTS_CYCLE_S
+    async def _read_members(self) -> None:
         me = self._context.identity
         members = await self._context.group_record.client.members(me.group)
         self._members = [one.member for one in members if one.member != me.id]
+        is_nearby = partial(self._server.settings.is_nearby, me.region)
+        self._nearby = {one.member for one in members if is_nearby(one.region)} - {me.id}
         if self._choice:
             self._choice.set_members(members)
+
+    async def _maintain_slots(self) -> float:
+        if self._context.group_record.failsafe.offline:
+            return SLOTS_CYCLE_S
+        await self._read_members()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         version = data_version(self._server.data) or 0
         self._warn(

@@ -33,7 +33,9 @@ class ResumedPrimary(Monitor):
         reason = (
             STANDBY_STALLED if self._stalls.update(self._context.clock.node_ms(), waits) else ""
         )
-        self._context.set_not_serving(AWAITED_STANDBY_MISSING if missing else reason)
+        self._context.set_not_serving(
+            AWAITED_STANDBY_MISSING if len(missing) > settings.slack else reason
+        )
         self.progress = state.applied_lsn
         self.replication = Replication(
             state=ReplicationState.PRIMARY,

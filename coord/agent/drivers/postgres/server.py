@@ -211,15 +211,18 @@ class Server:
     def rotates_password(self, address: str) -> bool:
         return self._connector.passwords(address).rotating
 
-    def configure_primary(self, awaited: Iterable[str]) -> None:
-        """Configures a primary whose commits wait for these members."""
+    def configure_primary(self, awaited: Iterable[str], slack: int = 0) -> None:
+        """Configures a primary whose commits wait for all but `slack` of these members."""
         slots = tuple(slot_of(one) for one in awaited)
         if not slots and self.settings.synchronous_mode == SynchronousMode.STRICT:
             slots = (NO_STANDBY,)
-        self._configure(slots, ("", ""))
+        self._configure(slots, ("", ""), slack)
 
-    def _configure(self, awaited: tuple[str, ...], upstream: tuple[str, str] | None) -> None:
-        names = f"FIRST {len(awaited)} ({', '.join(awaited)})" if awaited else ""
+    def _configure(
+        self, awaited: tuple[str, ...], upstream: tuple[str, str] | None, slack: int = 0
+    ) -> None:
+        method = "ANY" if slack else "FIRST"
+        names = f"{method} {len(awaited) - slack} ({', '.join(awaited)})" if awaited else ""
         managed = {"synchronous_standby_names": names}
         if upstream is not None:
             managed["primary_conninfo"], managed["primary_slot_name"] = upstream

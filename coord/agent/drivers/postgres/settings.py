@@ -12,7 +12,7 @@ from coord.agent.drivers.postgres.binaries import OLDEST, data_version, find_pro
 from coord.agent.drivers.postgres.conf_syntax import parse_option
 from coord.agent.drivers.postgres.initdb_options import option_problem
 from coord.agent.drivers.postgres.parameters import MANAGED
-from coord.agent.drivers.settings import Database, read_database, read_passwords
+from coord.agent.drivers.settings import Database, check_synchronous, read_database, read_passwords
 from coord.config.tables import Table
 
 SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
@@ -32,6 +32,8 @@ class Postgres(Database):
     """libpq's TLS parameters, for the agent, replication, cloning and rewinding."""
     upgraded_from: str = ""
     """The system identifier before pg_upgrade: permits these data to replace that database."""
+    synchronous_quorum: int = 0
+    """Commits wait for any so many standbys; see quorum.py. 0: not set."""
     initdb_options: tuple[str, ...] = ()
     replication_role: str = ""
     """The role for all connections to other members' servers; empty: `role`."""
@@ -84,7 +86,13 @@ def read_postgres(table: Table, address: str, directory: Path) -> Postgres:
         config_file=_read_path(table, "config_file", directory),
         tls=_read_tls(table, directory),
         upgraded_from=table.text("upgraded_from"),
+        synchronous_quorum=table.integer("synchronous_quorum", 0, least=1),
     )
+    check_synchronous(
+        table, settings.synchronous_mode, synchronous_quorum=settings.synchronous_quorum
+    )
+    if settings.synchronous_quorum and settings.synchronous_count:
+        table.error("synchronous_quorum", "cannot be combined with synchronous_count", "remove one")
     if settings.upgraded_from and not settings.upgraded_from.isdecimal():
         table.error("upgraded_from", "must be the old system identifier, from pg_controldata")
     _check_options(table, settings.options, restores=bool(settings.bootstrap_command))

@@ -9,6 +9,7 @@ from typing import Final
 
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
+from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
@@ -40,7 +41,7 @@ STALLED_MS: Final = 5000
 """A starting server whose recovery does nothing for this long waits for WAL."""
 
 SENDER: Final = """
-SELECT sync_state = 'sync'
+SELECT sync_state IN ('sync', 'quorum')
 FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = %s"""
 WAL_REMOVED: Final = """
 SELECT min(right(name, 16) COLLATE "C") > right(pg_walfile_name(%s::pg_lsn), 16)
@@ -90,6 +91,7 @@ class StandbyMonitor(Monitor):
         self._recovery = RecoveryProgress(context.server.data)
         self._recovered_ms = context.clock.node_ms()
         self._objection = ""
+        self._is_nearby = False
 
     def start(self) -> None:
         self._repeat("check the standby's role", self._check_role)
@@ -114,6 +116,19 @@ class StandbyMonitor(Monitor):
     async def follow(self, address: str) -> None:
         await self.write_settings(address)
         await self._server.reload()
+
+    async def fetch(self, address: str, target: History) -> ServerState:
+        """For a candidate: streams from another standby until it has `target`, or nothing comes."""
+        await self.follow(address)
+        now, last = self._context.clock.node_ms, None
+        while not (state := await read_state(self.session)).stored.contains(target):
+            if state.stored_lsn != last:
+                last, until_ms = state.stored_lsn, now() + round(scaled(STALLED_MS))
+            elif now() > until_ms:
+                break
+            await asyncio.sleep(ROLE_CYCLE_S)
+        await self.follow("")
+        return state
 
     # ---- without the coordinator ----
 
@@ -210,7 +225,7 @@ class StandbyMonitor(Monitor):
         self.replication = Replication(
             state=state,
             sync=sync,
-            can_sync=own.streaming and not self._server.settings.nosync,
+            can_sync=own.streaming and not (self._server.settings.nosync or self._is_nearby),
             timeline=own.timeline,
             lag=lag,
             lag_ms=lag_ms,
@@ -273,6 +288,9 @@ class StandbyMonitor(Monitor):
             if self.stalled and self._server.marked(Flag.REWIND):
                 self._restart("it cannot open read-only")
             return None
+        if owner and self._server.settings.synchronous_regions:
+            region = await context.group_record.region_of(owner.member)
+            self._is_nearby = self._server.settings.is_nearby(context.identity.region, region)
         reinit = self._server.marked(Flag.REINIT)
         if reinit and owner and await self._read_primary(owner.address):
             self._restart("coord-agent reinit was requested")

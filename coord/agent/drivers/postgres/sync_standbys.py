@@ -35,6 +35,8 @@ class SetPromotable:
     """Record in the coordinator that only these members may be promoted; the primary first."""
 
     members: tuple[str, ...]
+    slack: int = 0
+    """So many of the standbys may lack a commit; see quorum.py."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +44,8 @@ class WaitFor:
     """Make commits wait for these standbys. With none, they block under STRICT."""
 
     members: tuple[str, ...]
+    slack: int = 0
+    """So many of them need not confirm a commit."""
 
 
 Step: TypeAlias = SetPromotable | WaitFor
@@ -76,6 +80,11 @@ class SyncStandbys:
     """As in the server."""
     applied: bool = True
     """The server is known to use `awaited`."""
+    slack: int = 0
+    awaited_slack: int = 0
+    """Of the two lists."""
+    senders: Set[str] = frozenset()
+    """Set by the caller: the standbys whose WAL senders found them in the list that they loaded."""
     _pending: SetPromotable | None = None
     """A write with an unknown outcome."""
     _bypassed: set[str] = field(default_factory=set)
@@ -86,12 +95,19 @@ class SyncStandbys:
     _targets: dict[str, tuple[NodeMs, int]] = field(default_factory=dict)
     """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
 
-    def inherit(self, now: NodeMs, promotable: tuple[str, ...]) -> tuple[str, ...]:
+    def inherit(
+        self,
+        now: NodeMs,
+        promotable: tuple[str, ...],
+        slack: int = 0,
+        complete: Set[str] = frozenset(),
+    ) -> tuple[str, ...]:
         """Returns the new list, given the previous primary's. That primary is left out, because it
-        will miss the new commits."""
+        will miss the new commits. `complete`: members known to have all that this one has."""
         # If an operator chose a member outside the list, the others have to be rewound first.
         inherited = promotable if self.me in promotable else ()
         others = tuple(one for one in inherited if one not in (self.me, promotable[0]))
+        others = tuple(one for one in others if not slack or one in complete)
         self._seen_ms = dict.fromkeys(others, now)
         return (self.me, *others)
 
@@ -100,6 +116,14 @@ class SyncStandbys:
         self.promotable = promotable
         self.awaited = () if self.synchronous_mode == SynchronousMode.OFF else promotable[1:]
         self._pending, self.applied = None, not runs
+
+    def observe(self, awaited: Set[str], slack: int) -> None:
+        """The server was seen with this list."""
+        self.bypassed([one for one in self.awaited if slack or one not in awaited])
+
+    def must_pause(self, senders: Set[str], count: int, new: WaitFor) -> bool:
+        """`senders` may confirm commits now, which wait for `count` of them."""
+        return needs_pause(senders, set(new.members))
 
     def bypassed(self, members: Collection[str]) -> None:
         """The server was seen not to wait for these standbys. They have to qualify again."""
@@ -115,9 +139,9 @@ class SyncStandbys:
 
     def done(self, step: Step) -> None:
         if isinstance(step, SetPromotable):
-            self.promotable, self._pending = step.members, None
+            self.promotable, self.slack, self._pending = step.members, step.slack, None
         else:
-            self.awaited, self.applied = step.members, True
+            self.awaited, self.awaited_slack, self.applied = step.members, step.slack, True
 
     def next(
         self,
@@ -138,6 +162,11 @@ class SyncStandbys:
             return self._pending
         if self.synchronous_mode == SynchronousMode.OFF:
             return self._next_asynchronous(now)
+        return self._next_synchronous(now, position, streaming, frozen=frozen)
+
+    def _next_synchronous(
+        self, now: NodeMs, position: int, streaming: Mapping[str, int], *, frozen: bool
+    ) -> Step | None:
         others = self.promotable[1:]
         self._bypassed.intersection_update(others)
         if self._bypassed or not self.promotable:

@@ -53,19 +53,35 @@ class EffectiveSettings:
 
     @property
     def awaited(self) -> set[str]:
-        """The standby names that every commit waits for."""
-        found = re.fullmatch(r"FIRST (\d+) \((.*)\)", self.values["synchronous_standby_names"])
-        names = set(found[2].split(", ")) if found else set()
-        return names if found and int(found[1]) == len(names) and self.durable else set()
+        """The standby names that every commit waits for, except for `slack` of them."""
+        return self._standby_list()[0]
 
-    def primary_mismatch(self, synchronous_mode: SynchronousMode, members: Iterable[str]) -> str:
+    @property
+    def slack(self) -> int:
+        return self._standby_list()[1]
+
+    def _standby_list(self) -> tuple[set[str], int]:
+        """Empty unless it has a form that the agent writes."""
+        found = re.fullmatch(r"(\w+) (\d+) \((.*)\)", self.values["synchronous_standby_names"])
+        if not found or not self.durable:
+            return set(), 0
+        names = set(found[3].split(", "))
+        slack = len(names) - int(found[2])
+        is_own = slack >= 0 and found[1] == ("ANY" if slack else "FIRST")
+        return (names, slack) if is_own else (set(), 0)
+
+    def primary_mismatch(
+        self, synchronous_mode: SynchronousMode, members: Iterable[str], slack: int = 0
+    ) -> str:
         """Why commits do not wait for exactly these members; empty: they do."""
         if synchronous_mode != SynchronousMode.OFF and not self.durable:
             return self._describe("synchronous_commit")
         wanted = set(map(slot_of, members)) or (
             {NO_STANDBY} if synchronous_mode == SynchronousMode.STRICT else set()
         )
-        if self.awaited != wanted or (not wanted and self.values["synchronous_standby_names"]):
+        if (self.awaited, self.slack) != (wanted, slack) or (
+            not wanted and self.values["synchronous_standby_names"]
+        ):
             return self._describe("synchronous_standby_names")
         return ""
 
@@ -128,13 +144,15 @@ class SettingsReader:
                 return current
         return settings
 
-    async def await_reload(self, members: tuple[str, ...], fingerprint: object) -> str:
+    async def await_reload(
+        self, members: tuple[str, ...], fingerprint: object, slack: int = 0
+    ) -> str:
         """Like `primary_mismatch`, but gives the server time to read the files that had this
         `fingerprint`. Raises Unavailable if they have changed: a mismatch then proves nothing."""
         for delay in RELOAD_DELAYS_S:
             await asyncio.sleep(scaled(delay))
             mismatch = (await self.read()).primary_mismatch(
-                self._server.settings.synchronous_mode, members
+                self._server.settings.synchronous_mode, members, slack
             )
             if not mismatch:
                 break

@@ -1,0 +1,96 @@
+"""Groups in which only some of the standbys have the newest commit."""
+
+import pytest
+
+from coord.agent.drivers.flags import Flag
+from tools.harness.databases import wait_for
+from tools.harness.servers import GROUP
+from tools.harness.slow_standby import slowed
+
+pytestmark = pytest.mark.slow
+
+NAMES = "SHOW synchronous_standby_names"
+
+
+def start(make_cluster, **settings):
+    """a and b are in one region."""
+    cluster = make_cluster(synchronous="strict", lease="4s")
+    cluster.settings |= settings
+    if cluster.database == "postgres":
+        cluster.settings.setdefault("synchronous_quorum", 1)
+    for host, region in zip(cluster.hosts, ("east", "east", "west"), strict=True):
+        host.tables["member"]["region"] = region
+    cluster.bootstrap(*cluster.hosts)
+    wait_for(lambda: all((host.data / Flag.VERIFIED).exists() for host in cluster.hosts))
+    return cluster
+
+
+def if_east_is_lost(cluster):
+    return " ".join(cluster.coordctl("explain", GROUP, "--if", "lose region east").stdout.split())
+
+
+@pytest.mark.databases("postgres")
+def test_a_successor_fetches_what_only_another_standby_has_confirmed(make_cluster):
+    cluster = start(make_cluster)
+    a, b, c = cluster.hosts
+    assert cluster.coordctl("drain", GROUP, b.name).returncode == 0
+    with slowed(c, discard=True):
+        a.insert(3)
+        a.crash()
+    wait_for(c.writable)
+    assert c.count() == 3
+    assert "fetching missing WAL" in c.log()
+    c.insert()
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_the_quorum_follows_reloads_lost_standbys_and_switchovers(make_cluster):
+    cluster = start(make_cluster, synchronous_quorum=None)
+    a, b, c = cluster.hosts
+    for quorum, names in (
+        (1, "ANY 1"),
+        (None, "FIRST 2"),
+        (1, "ANY 1"),
+        (2, "FIRST 2"),
+        (1, "ANY 1"),
+    ):
+        cluster.settings["synchronous_quorum"] = quorum
+        a.reload()
+        wait_for(lambda names=names: names in a.value(NAMES) and len(cluster.promotable()) == 3)
+        a.insert()
+    b.reload()
+    assert cluster.coordctl("switchover", GROUP, "--to", b.name).returncode == 0
+    wait_for(lambda: "ANY 1" in b.value(NAMES))
+    a.crash()
+    wait_for(lambda: cluster.promotable() == [b.name, c.name])
+    b.crash()
+    wait_for(c.writable)
+    assert c.count() == 5
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_a_region_that_confirms_its_own_commits_is_not_replaced_unasked(make_cluster):
+    cluster = start(make_cluster)
+    a, b, c = cluster.hosts
+    wait_for(lambda: "commits may be only on db-a, db-b" in if_east_is_lost(cluster))
+    assert "would take over" in cluster.coordctl("explain", GROUP).stdout
+    cluster.crash(a, b)
+    wait_for(lambda: "may have newer commits" in cluster.status())
+    assert not c.writable()
+    cluster.coordctl("--timeout", "3s", "failover", GROUP, "--to", c.name, "--yes")
+    wait_for(c.writable)
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_with_confirmations_from_another_region_its_loss_costs_no_commit(make_cluster):
+    cluster = start(make_cluster, synchronous_regions="other")
+    a, b, c = cluster.hosts
+    wait_for(lambda: cluster.promotable() == [a.name, c.name])
+    wait_for(lambda: "db-c would take over" in if_east_is_lost(cluster))
+    a.insert(3)
+    cluster.crash(a, b)
+    wait_for(c.writable)
+    b.start()
+    wait_for(lambda: cluster.promotable() == [c.name, b.name])
+    c.insert()
+    assert c.count() == 4
