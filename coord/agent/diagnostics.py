@@ -13,7 +13,7 @@ from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.timeouts import scaled
 from coord.api.v1 import types_pb2
 from coord.errors import CoordError
-from coord.wire.diagnostics import bounded_warnings
+from coord.wire.diagnostics import MEMBER_WARNINGS_MAX, bounded_warnings
 from coord.wire.warnings import add_warnings
 
 log = logging.getLogger("coord.agent")
@@ -47,7 +47,7 @@ class DiagnosticsCollector:
         of_database = self._database.warnings() if self._database else ()
         # If the list is cut, the warning that keeps a restart from stopping the server must remain.
         warnings = (*self._last.warnings, *of_database, *self._program.warnings())
-        add_warnings(diagnostics, bounded_warnings(warnings))
+        add_warnings(diagnostics, bounded_warnings(warnings, MEMBER_WARNINGS_MAX))
         return diagnostics
 
     def _settings(self) -> types_pb2.Diagnostics:

@@ -12,7 +12,8 @@ from coord.wire.warnings import add_warnings, warnings_of
 
 PENDING_MAX: Final = 32
 SETTINGS_MAX: Final = 64
-WARNINGS_MAX: Final = 12
+WARNINGS_MAX: Final = 4
+MEMBER_WARNINGS_MAX: Final = 12
 RESOURCES_MAX: Final = 16
 VALUE_BYTES: Final = 200
 LOGINS_BYTES: Final = 3000
@@ -22,11 +23,13 @@ WOULD_NOT_START: Final = "the server would not start again"
 """Nodes of release 0.2.0 refuse a restart only if the warning begins with this."""
 
 
-def bounded_warnings(warnings: Iterable[StatusWarning]) -> list[StatusWarning]:
+def bounded_warnings(
+    warnings: Iterable[StatusWarning], most: int = WARNINGS_MAX
+) -> list[StatusWarning]:
     """What is kept of a member's or a router's warnings."""
     return [
         StatusWarning(_cut(one.code), _cut(shorten(one.summary)), shorten(one.message))
-        for one in islice(warnings, WARNINGS_MAX)
+        for one in islice(warnings, most)
     ]
 
 
@@ -36,7 +39,7 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
     kept.resources.extend(map(_cut, given.resources[: RESOURCES_MAX - 1]))
     if rest := given.resources[RESOURCES_MAX - 1 :]:
         kept.resources.append(_cut(" or ".join(rest)))
-    add_warnings(kept, bounded_warnings(warnings_of(given)))
+    add_warnings(kept, bounded_warnings(warnings_of(given), MEMBER_WARNINGS_MAX))
     if given.HasField("logins"):
         fits = given.logins.ByteSize() <= LOGINS_BYTES  # A part of the rules would mislead.
         kept.logins.CopyFrom(given.logins if fits else types_pb2.LoginRules())

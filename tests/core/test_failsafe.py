@@ -292,7 +292,7 @@ def test_the_group_is_exposed_until_the_owner_has_reached_every_successor(group)
     report(group, "a", tested=version)
     assert why_exposed() == ""
     group.advance_ms(EXPIRY_MS, alive=["a"])
-    assert "member remove payments b" in why_exposed()
+    assert "no session; start it, or run: coordctl member remove payments b" in why_exposed()
 
 
 # ---- changing the setting ----

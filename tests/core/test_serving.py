@@ -10,8 +10,10 @@ from coord.core.fsm.restore import restore_state
 from coord.core.fsm.serving import PASSED_OVER_MAX_MS, PASSED_OVER_MIN_MS
 from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.explain import explain
+from coord.core.planning.moves import FORCED_MS
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
+from coord.core.planning.requests import failover
 from coord.core.serving import slot_state
 from coord.core.slo import summarize_delays
 from coord.core.state import Cause, Failback, FailoverMode, Group
@@ -147,6 +149,18 @@ def test_a_large_group_gives_each_owners_detail_once_and_ends_its_transition_onc
 
 
 # ---- an owner that does not serve ----
+
+
+def test_a_forced_database_has_time_to_drop_the_objection_that_was_overruled():
+    cluster = Cluster()
+    set_heirs(cluster, "a", "b")
+    cluster.report("b", health=FAILED, detail="c may have newer commits")
+    cluster.apply(failover(cluster.view, cluster.group, 0, "b", now=False)[0])
+    cluster.obey()
+    cluster.wait(FORCED_MS - 1000)
+    assert (cluster.primary(), cluster.slots[0].release) == ("b", None)
+    cluster.wait(2000)
+    assert cluster.slots[0].release.to == "a"
 
 
 def test_an_owner_that_does_not_serve_in_time_is_asked_to_release():

@@ -1,5 +1,8 @@
 """Groups in which only some of the standbys have the newest commit."""
 
+import re
+from concurrent.futures import ThreadPoolExecutor, wait
+
 import pytest
 
 from coord.agent.drivers.flags import Flag
@@ -33,7 +36,7 @@ def if_east_is_lost(cluster):
 def test_a_successor_fetches_what_only_another_standby_has_confirmed(make_cluster):
     cluster = start(make_cluster)
     a, b, c = cluster.hosts
-    assert cluster.coordctl("drain", GROUP, b.name).returncode == 0
+    assert cluster.coordctl("member", "drain", GROUP, b.name).returncode == 0
     with slowed(c, discard=True):
         a.insert(3)
         a.crash()
@@ -94,3 +97,40 @@ def test_with_confirmations_from_another_region_its_loss_costs_no_commit(make_cl
     wait_for(lambda: cluster.promotable() == [c.name, b.name])
     c.insert()
     assert c.count() == 4
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_the_steps_for_two_regions_while_the_lost_one_still_runs(make_cluster):
+    """As in the guide `regions.md`."""
+    east = start(make_cluster, synchronous_regions="other")
+    a, b, c = east.hosts
+    a.insert(3)
+    backup = str(east.dir / "last.backup")
+    assert east.coordctl("backup", "save", "--stale", backup).returncode == 0
+    c.stop()
+
+    west = make_cluster(node=False)
+    config, name = west.dir / "cluster.toml", (east.dir / "cluster.toml").read_text().split("\n")[1]
+    config.write_text(re.sub("name = .*", f'{name}\nid = "west"', config.read_text(), count=1))
+    restored = west.coordctl("backup", "restore", backup, "--config", str(config), "--yes")
+    assert restored.returncode == 0, restored
+    west.start_coordinator()
+    c.tables["member"]["endpoints"] = [west.api]
+    c.settings |= {"synchronous_regions": "any", "synchronous": "on"}
+    c.start()
+    wait_for(
+        lambda: west.coordctl("backup", "end-wait", "--yes").returncode == 0
+    )  # Saves a minute.
+    force = ("failover", GROUP, "--to", c.name, "--yes")
+    wait_for(lambda: west.coordctl(*force).returncode == 0)
+    c.insert()
+    with ThreadPoolExecutor() as pool:
+        unconfirmed = wait([pool.submit(a.insert)], timeout=3).not_done
+        east.crash(a, b)
+    assert unconfirmed
+
+    east.stop_coordinator()
+    a.tables["member"]["endpoints"] = [west.api]
+    a.start()
+    c.insert(2)
+    wait_for(lambda: a.replicating() and a.count() == 6, timeout=50)

@@ -9,6 +9,7 @@ POSTGRES, SCALE = "postgres", "scale"
 TITLES = {
     "coord, agent": "coord, an agent on each host",
     "coord_same_lease": "coord, Patroni's lease",
+    "coord_every_standby": "coord without a quorum",
     "etcd_lease_per_use": "etcd, a lease for each use",
     "etcd_kept_lease": "etcd, a kept lease",
     "patroni": "Patroni",

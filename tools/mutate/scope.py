@@ -51,6 +51,7 @@ TESTS = (
     "tests/node",
     "tests/server/member",
     "tests/server/test_outcomes.py",
+    "tests/server/test_routers.py",
     "tests/client/test_session*.py",
     "tests/client/test_handoff*.py",
     "tests/client/test_failsafe_tracker*.py",

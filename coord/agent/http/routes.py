@@ -38,7 +38,7 @@ def passes(path: str, query: Mapping[str, str], condition: MemberCondition) -> b
         case "read-only-quorum":
             return primary
         case "quorum" | "standby-leader" | "standby_leader":
-            return False  # coord has neither quorum commit nor standby clusters.
+            return False  # A quorum's standbys pass /sync, and there are no standby clusters.
         case "health":
             return condition.running
         case "liveness" | "patroni":

@@ -30,6 +30,9 @@ MOVES_AT_ONCE = 100
 member asked for thousands at once would have no time left for its heartbeats."""
 BACKOFF_MS, BACKOFF_MAX_MS = 2_000, 60_000
 """The wait after a handover that ended with the same owner. It doubles with each one in a row."""
+FORCED_MS = 20_000
+"""For this long, a database that an operator has promoted may still report the objection that the
+operator has overruled."""
 RECHECK_MS = 200
 """Polling interval for changes that cause no event, such as a silent member resuming its heartbeats
 or the end of a start grace period."""
@@ -253,7 +256,9 @@ def _replace_unhealthy(view: View, group: Group) -> Plan:
     healthier = [c for c in _standbys(view, group) if c.report.health < report.health]
     if not healthier:
         return None, None
-    if _is_uncertain(view, healthier[0]):
+    slot = group.slots[0]
+    is_forced = group.data and slot.forced and view.age_ms(slot.granted_at_ms) < FORCED_MS
+    if (is_forced and slot.starting) or _is_uncertain(view, healthier[0]):
         return None, RECHECK_MS
     reason = _describe_bad_health(view, owner.handle)
     to = healthier[0].session.member

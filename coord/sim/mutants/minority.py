@@ -5,6 +5,7 @@ from typing import Any
 from coord.client.transport import hedging
 from coord.engine import window
 from coord.engine.raft import snapshot_transfer
+from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.handover import Handover
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.slow_links import SlowLinks
@@ -29,6 +30,13 @@ def low_disk_refuses_renewals(patches: Patches) -> None:
 
 @mutant("a leader with a slow disk hands over", troubles=("disk_slow",))
 def slow_disk_keeps_leader(patches: Patches) -> None:
+    """Its followers are as patient as they can become. An election would hide the defect."""
+
+    def timeout_s(original: Original, self: Backoff) -> Any:
+        self.extra_s = self.overload_s = self.limit_s
+        return original(self)
+
+    patches.wrap(Backoff, "timeout_s", timeout_s)
     patches.replace(Handover, "choose_successor", lambda _: None)
     patches.replace(SlowLinks, "choose_invitee", lambda *_: None)
 

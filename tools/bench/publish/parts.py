@@ -39,6 +39,8 @@ STAGES = (
     (Part("callers-postgres", "callers --only postgres", 240),),
     *((Part(f"pools-{name}", f"pools --only {name}", 240),) for name in DATABASES),
     (Part("postgres", "postgres", 450),),
+    (Part("quorum", "quorum", 220),),
+    (Part("regions", "regions", 200),),
     (Part("outage", "outage", 440),),
     (Part("failovers", "failovers", 265),),
     (Part("writes", "writes --peers etcd,zookeeper", 90),),

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from string import ascii_uppercase
 from typing import Any
 
-from tools.bench.cases import callers, locks, pools, recovery
+from tools.bench.cases import callers, locks, pools, quorum, recovery, regions
 from tools.bench.cases.cli import BASELINES
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
@@ -363,6 +363,8 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),
     "pools": lambda records: pools.format_table(combine(records, "pools")),
     "postgres": format_postgres,
+    "quorum": lambda records: quorum.format_table(get(records, "quorum")),
+    "regions": lambda records: regions.format_table(get(records, "regions")),
     "outage": format_outage,
     "heartbeats": format_heartbeats,
     "writes": format_writes,

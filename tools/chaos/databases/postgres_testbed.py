@@ -11,7 +11,6 @@ from pathlib import Path
 
 from coord.daemon.local import LocalCluster, Place
 from tools.chaos.network import Host, LinkConditions, Network, run
-from tools.harness.group import MEMBERS
 from tools.harness.postgres import PostgresGroup
 from tools.harness.servers import Tables
 
@@ -38,14 +37,14 @@ class PostgresTestbed(PostgresGroup):
 
     def make_cluster(self, settings: str, nodes: int) -> LocalCluster:
         self._network = Network(self.folder, 0)
-        names = [*MEMBERS, *(f"n{number}" for number in range(1, nodes + 1))]
+        names = [*self.members, *(f"n{number}" for number in range(1, nodes + 1))]
         self._hosts = {
             name: self._network.add_host(f"host-{name}", number)
             for number, name in enumerate(names, 1)
         }
         self._here = self._network.add_host("here", len(names) + 1, here=True)
         self._network.start()
-        for name in MEMBERS:
+        for name in self.members:
             home = self.folder / name
             home.mkdir()
             run("mount", "-t", "tmpfs", "-o", f"size={DISK},mode=755", "none", str(home))
@@ -59,7 +58,9 @@ class PostgresTestbed(PostgresGroup):
             settings=settings,
             security='insecure = "really"',
             places=[
-                Place(host.address, host.enter) for host in map(self._hosts.get, names[3:]) if host
+                Place(host.address, host.enter)
+                for host in map(self._hosts.get, names[-nodes:])
+                if host
             ],
         )
 

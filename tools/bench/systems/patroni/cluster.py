@@ -54,7 +54,7 @@ def install() -> None:
 class PatroniGroup:
     """Three Patroni instances on a three-node etcd. Entering waits until both standbys stream."""
 
-    def __init__(self, programs: Path, settings: Mapping[str, int]) -> None:
+    def __init__(self, programs: Path, settings: Mapping[str, object]) -> None:
         self._programs, self._settings = programs, settings
         self.folder = Path(tempfile.mkdtemp(prefix="coord-patroni-"))
         self.folder.chmod(0o755)
