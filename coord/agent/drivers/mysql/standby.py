@@ -355,7 +355,9 @@ class StandbyMonitor:
             # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its
             # last commits after a crash, acknowledged or not (MDEV-33465).
             await control.enforce({control.ack_variable: int(acks)})
-        if acks and settings.synchronous_mode == SynchronousMode.STRICT and not self._listed:
+        # A primary that commits alone is not strict, and lists a standby only once it is connected.
+        expected = self._listed or (source.state.writable and not source.state.semisync)
+        if acks and settings.synchronous_mode == SynchronousMode.STRICT and not expected:
             self._waiting = "the primary has not listed it yet; can its agent reach this server?"
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
