@@ -377,8 +377,10 @@ class Leader:
             self._diagnostics[handle] = (message.sequence, diagnostics)
 
     def _succession(self, session: Handle) -> Succession:
-        _, found = self._diagnostics.get(session, (0, Succession()))
-        return Succession(found.resources, found.failover_quorum)
+        _, found = self._diagnostics.get(session, (0, types_pb2.Diagnostics()))
+        return Succession(
+            found.resources, found.failover_quorum, found.examined or bool(found.settings)
+        )
 
     def has_report(self, session: Handle) -> bool:
         """Whether this node has received a report of the session since it became leader."""

@@ -37,11 +37,13 @@ def test_a_successor_fetches_what_only_another_standby_has_confirmed(make_cluste
     cluster = start(make_cluster)
     a, b, c = cluster.hosts
     assert cluster.coordctl("member", "drain", GROUP, b.name).returncode == 0
+    c.sql("SELECT pg_wal_replay_pause()")
+    a.insert()
     with slowed(c, discard=True):
         a.insert(3)
         a.crash()
     wait_for(c.writable)
-    assert c.count() == 3
+    assert c.count() == 4
     assert "fetching missing WAL" in c.log()
     c.insert()
 
@@ -134,3 +136,17 @@ def test_the_steps_for_two_regions_while_the_lost_one_still_runs(make_cluster):
     a.start()
     c.insert(2)
     wait_for(lambda: a.replicating() and a.count() == 6, timeout=50)
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb"])
+def test_regions_that_a_reload_cannot_apply_stop_no_commit(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    cluster.settings["synchronous_regions"] = "other"
+    for host in (b, a):
+        host.tables["member"]["region"] = host.name
+        host.reload()
+    wait_for(lambda: "db-a, db-b: " in cluster.warning("agent_restart_pending"))
+    assert cluster.coordctl("switchover", GROUP).returncode == 0
+    b.insert()

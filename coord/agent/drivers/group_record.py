@@ -6,7 +6,7 @@ the promotable members "heirs".
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from coord.agent.drivers.history import History
@@ -18,6 +18,7 @@ from coord.agent.timeouts import scaled
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client
+from coord.client.records import MemberStatus
 from coord.client.transport.channel import OPTIONS
 from coord.client.transport.pool import ChannelPool
 from coord.errors import (
@@ -65,6 +66,14 @@ UNKNOWN = GroupState("", ())
 """Stands in while no node has answered. Compare it by identity."""
 
 
+def nearby(members: Sequence[MemberStatus], primary: str) -> set[str]:
+    """The standbys that may be in the primary's region. It goes by what the nodes know, because a
+    reload changes no region. If the primary has none yet, there are none."""
+    regions = {one.member: one.region for one in members}
+    own = regions.pop(primary, "")
+    return {member for member, region in regions.items() if own and region in (own, "")}
+
+
 class GroupRecord:
     """Must be created in a running event loop. Methods raise CoordError."""
 
@@ -103,9 +112,8 @@ class GroupRecord:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
 
-    async def region_of(self, member: str) -> str:
-        members = await self.client.members(self._group)
-        return next((one.region for one in members if one.member == member), "")
+    async def is_nearby(self, primary: str, standby: str) -> bool:
+        return standby in nearby(await self.client.members(self._group), primary)
 
     async def leaves_to_successor(self) -> bool:
         """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause

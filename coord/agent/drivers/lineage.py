@@ -170,6 +170,8 @@ def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -
 def _short_of_quorum(
     me: PromotionCandidate, record: LineageRecord, holders: Peers, *, all_answer: bool
 ) -> str:
+    if not (holders.get(record.primary) or History()).contains(record.confirmed):
+        holders = {**holders, record.primary: None}  # A standby may lag, but it has lost data.
     trusted = me.verified or me.unchanged
     needed = record.slack + (not trusted and not all_answer)
     if (trusted and me.member == record.primary) or sum(map(bool, holders.values())) >= needed:

@@ -78,10 +78,6 @@ class Database:
         """The database user as which the agent logs in to other members' servers."""
         return self.role
 
-    def is_nearby(self, region: str, other: str) -> bool:
-        """Whether members in these regions must not confirm each other's commits."""
-        return self.synchronous_regions is SynchronousRegions.OTHER and other in (region, "")
-
     def as_account(self, argv: tuple[str, ...]) -> tuple[str, ...]:
         """Wraps a command so that it runs as the server's user."""
         if not self.account or os.geteuid() != 0:

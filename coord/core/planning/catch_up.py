@@ -47,6 +47,11 @@ def why_behind(
     if lag_ms > SMALL_LAG_MS:
         detail = f" ({replication.detail})" if replication.detail else ""
         return f"it is {lag_ms / 1000:.1f} s behind the primary{detail}"
+    owner = group.slots[slot].owner
+    # An agent that cannot restart its program is too old to examine it.
+    examines = view.reports.get(owner, NO_REPORT).restart is not None
+    if since_ms is not None and examines and not (force or view.succession(owner).is_known):
+        return "the primary has not reported yet what its successor needs"
     applied_ms = view.leases.now_ms - successor.silent_ms - MEASURING_MS - lag_ms
     if since_ms is not None and applied_ms < since_ms:
         return "it has not reported its current lag yet"

@@ -16,6 +16,7 @@ class Succession(NamedTuple):
 
     resources: Sequence[str] = ()
     failover_quorum: int = 0
+    is_known: bool = True
 
 
 @dataclass(slots=True, kw_only=True)  # Not frozen, which would slow down every step.

@@ -46,7 +46,6 @@ class Context:
         self.group = identity.group
         self.member = identity.id
         self.address = identity.address
-        self._region = identity.region
         self.control = control
         self.server = control.server
         self.settings = control.server.settings
@@ -124,8 +123,7 @@ class Context:
             promoted = state.writable or state.term == primary.term
         is_nearby = False
         if self.settings.synchronous_regions:
-            region = await self.group_record.region_of(primary.member)
-            is_nearby = self.settings.is_nearby(self._region, region)
+            is_nearby = await self.group_record.is_nearby(primary.member, self.member)
         return Source(primary.address, primary.term, state, is_nearby) if promoted else None
 
 

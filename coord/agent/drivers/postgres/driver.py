@@ -36,7 +36,7 @@ from coord.agent.drivers.postgres.examination import Examiner
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
 from coord.agent.drivers.postgres.primary import PrimaryMonitor
-from coord.agent.drivers.postgres.promotion import await_promotion
+from coord.agent.drivers.postgres.promotion import await_promotion, exchange_wal
 from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
@@ -451,14 +451,12 @@ class PostgresDriver(DatabaseDriver):
 
     async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
         group_state, control = await self._group_record.read(), self._server.require_control()
-        tracker, complete = self._lineage, set()
+        complete: set[str] = set()
         succeeds = group_state.record.primary != role_context.member
         if group_state.record.slack and succeeds and isinstance(self._monitor, StandbyMonitor):
-            decision = await tracker.promotion(state.stored, role_context.term)
-            if (source := decision.source) and (target := tracker.peers[source]):
-                log.info("fetching missing WAL: %s", decision.reason)
-                state = await self._monitor.fetch(tracker.addresses[source], target)
-            complete = {m for m, has in tracker.peers.items() if has and has.contains(state.stored)}
+            state, complete = await exchange_wal(
+                self._context, self._monitor, state, role_context.term
+            )
         own = (
             group_state.record.confirmed
             if state.stored.contains(group_state.record.confirmed)
@@ -496,6 +494,7 @@ class PostgresDriver(DatabaseDriver):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
         if decision.action is PromotionStep.FETCH:
-            failure = f"it cannot fetch its missing WAL; promote {decision.source}"
-            return "" if group_state.is_forced(role_context.term) else failure
-        return "" if decision.action is PromotionStep.PROMOTE else decision.reason
+            if not group_state.is_forced(role_context.term):
+                return f"it cannot fetch its missing WAL; promote {decision.source}"
+            log.warning("promoted by an operator, although %s", decision.reason)
+        return decision.reason if decision.action is PromotionStep.WAIT else ""

@@ -63,7 +63,10 @@ async def read_peer(context: Context, address: str) -> History | None:
         if control is None or await read_identifier(session) != control.data:
             return History()
         state = await read_final_state(session)
-    at_end = state.received_lsn is not None or state.waits_for_wal or state.waits_for_archive
+    at_end = state.received_lsn is not None or state.waits_for_wal
+    if state.waits_for_archive and not at_end:
+        # Its own WAL may go on. That matters if no other standby need have it.
+        at_end = not (await context.group_record.read()).record.slack
     if state.in_recovery and not at_end:
         return None
     if state.needs_rewind or not state.in_recovery:

@@ -55,11 +55,10 @@ SELECT name, context = 'postmaster', vartype = 'string', source, current_setting
     coalesce(reset_val, ''), coalesce(boot_val, ''), pending_restart
 FROM pg_settings"""
 SLOTS: Final = """
-SELECT slot_type, slot_name FROM pg_replication_slots slot
+SELECT slot_type, slot_name, active OR slot_type = 'logical' OR pg_is_in_recovery()
+FROM pg_replication_slots slot
 WHERE NOT temporary AND restart_lsn IS NOT NULL AND to_jsonb(slot) ->> 'invalidation_reason' IS NULL
-    AND CASE slot_type
-        WHEN 'logical' THEN NOT pg_is_in_recovery() OR to_jsonb(slot) @> '{"synced": true}'
-        ELSE pg_is_in_recovery() OR active END
+    AND (slot_type = 'physical' OR NOT pg_is_in_recovery() OR to_jsonb(slot) @> '{"synced": true}')
 ORDER BY 1, 2"""
 """Those that a primary's consumers use, and those with which they could go on at a standby."""
 RULES: Final = """
@@ -96,6 +95,8 @@ class Examiner:
         self._server = server
         self._session = SqlSession(server)
         self._logins = LoginReader(self._session)
+        self._used: set[str] = set()
+        """A slot still counts while its consumer reconnects."""
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""
@@ -104,8 +105,11 @@ class Examiner:
         rules = await self._session.query(RULES)
         found = await asyncio.to_thread(self._examine, lines, running, rules)
         slots = await self._session.query(SLOTS)
+        self._used = {name for _, name, used in slots if used or name in self._used}
         resources = (
-            f"the {kind} slot {name}" for kind, name in slots if not MEMBER_SLOT.fullmatch(name)
+            f"the {kind} slot {name}"
+            for kind, name, _ in slots
+            if name in self._used and not MEMBER_SLOT.fullmatch(name)
         )
         return replace(found, logins=await self._logins.read(), resources=tuple(resources))
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.group_record import GroupState
+from coord.agent.drivers.group_record import GroupState, nearby
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import duties, roles, slots, verify
 from coord.agent.drivers.postgres.archive.foreign import foreign_timeline
@@ -385,8 +385,8 @@ class PrimaryMonitor(Monitor):
         me = self._context.identity
         members = await self._context.group_record.client.members(me.group)
         self._members = [one.member for one in members if one.member != me.id]
-        is_nearby = partial(self._server.settings.is_nearby, me.region)
-        self._nearby = {one.member for one in members if is_nearby(one.region)} - {me.id}
+        if self._server.settings.synchronous_regions is SynchronousRegions.OTHER:
+            self._nearby = nearby(members, me.id)
         if self._choice:
             self._choice.set_members(members)
 

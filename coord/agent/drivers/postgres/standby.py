@@ -9,7 +9,6 @@ from typing import Final
 
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
-from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
@@ -116,19 +115,6 @@ class StandbyMonitor(Monitor):
     async def follow(self, address: str) -> None:
         await self.write_settings(address)
         await self._server.reload()
-
-    async def fetch(self, address: str, target: History) -> ServerState:
-        """For a candidate: streams from another standby until it has `target`, or nothing comes."""
-        await self.follow(address)
-        now, last = self._context.clock.node_ms, None
-        while not (state := await read_state(self.session)).stored.contains(target):
-            if state.stored_lsn != last:
-                last, until_ms = state.stored_lsn, now() + round(scaled(STALLED_MS))
-            elif now() > until_ms:
-                break
-            await asyncio.sleep(ROLE_CYCLE_S)
-        await self.follow("")
-        return state
 
     # ---- without the coordinator ----
 
@@ -289,8 +275,9 @@ class StandbyMonitor(Monitor):
                 self._restart("it cannot open read-only")
             return None
         if owner and self._server.settings.synchronous_regions:
-            region = await context.group_record.region_of(owner.member)
-            self._is_nearby = self._server.settings.is_nearby(context.identity.region, region)
+            self._is_nearby = await context.group_record.is_nearby(
+                owner.member, context.identity.id
+            )
         reinit = self._server.marked(Flag.REINIT)
         if reinit and owner and await self._read_primary(owner.address):
             self._restart("coord-agent reinit was requested")

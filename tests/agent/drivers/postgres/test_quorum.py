@@ -1,6 +1,7 @@
 """Quorum commit: the record stays true through all changes, and suffices for a successor."""
 
 import copy
+from functools import partial
 from itertools import combinations, product
 
 import pytest
@@ -149,3 +150,18 @@ def test_two_standbys_that_join_together_become_promotable():
         while step := sync.next(now, 9, {"b": 9, "c": 9}):
             sync.done(step)
     assert (sync.promotable, sync.slack) == (("a", "b", "c"), 1)
+
+
+def test_an_old_primary_that_was_restored_from_a_snapshot_completes_no_quorum():
+    at = partial(History.postgres, 1)
+    record = LineageRecord(term=1, promotable=tuple("abc"), confirmed=at(100), slack=1)
+    me = PromotionCandidate(
+        group="g",
+        member="b",
+        history=at(150),
+        synchronous_mode=STRICT,
+        acks=Acks.ALL,
+        verified=True,
+    )
+    assert lineage.promotion(me, record, {"a": at(10), "c": None}).action is PromotionStep.WAIT
+    assert lineage.promotion(me, record, {"a": None, "c": at(10)}).action is PromotionStep.PROMOTE
