@@ -1,5 +1,6 @@
 """A database is unhealthy if any of its volumes cannot be written."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -73,3 +74,16 @@ def test_the_volumes_of_mariadb_and_mysql(tmp_path):
 
 def test_a_database_can_need_more_free_space_than_usual(tmp_path):
     assert "disk is full" in Volumes(lambda: [tmp_path], SystemClock(), lambda: 1 << 60).test()
+
+
+@pytest.mark.parametrize(
+    ("size", "free", "warns"), [(50, 4, True), (50, 6, False), (500, 20, False)]
+)
+def test_a_volume_that_is_filling_up_causes_only_a_warning(
+    tmp_path, monkeypatch, size, free, warns
+):
+    disk = os.statvfs_result((1 << 30, 1 << 30, size, free, free, 0, 0, 0, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _: disk)
+    volumes = Volumes(lambda: [tmp_path], SystemClock())
+    assert volumes.test() == ""
+    assert [one.code for one in volumes.warnings] == ["volume_space_low"] * warns
