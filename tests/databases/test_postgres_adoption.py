@@ -164,8 +164,20 @@ def test_major_upgrade(cluster):
     a, b = cluster.a, cluster.b
     old_bin = cluster.settings["programs"] = find_programs(15)
     initdb(a, binaries=old_bin)
+
+    def use_archive(name):
+        folder = cluster.mkdir(name)
+        a.options = b.options = [
+            "archive_mode=on",
+            f"archive_command='cp %p {folder}/new && mv {folder}/new {folder}/%f'",
+            f"restore_command='cp {folder}/%f %p'",
+        ]
+        return folder
+
+    archive = use_archive("old-archive")
     cluster.bootstrap(a, b)
     switch_over(cluster, a, b)  # The upgrade then lowers the timeline.
+    wait_for((archive / "00000002.history").exists)
     b.insert(5)
     old_identifier = b.value(IDENTIFIER)
     a.stop()
@@ -185,6 +197,9 @@ def test_major_upgrade(cluster):
     b.stop()
 
     b.settings["upgraded_from"] = old_identifier
+    assert "00000002.history" in str(b.agent("check"))
+    use_archive("new-archive")
+    assert "00000002.history" not in str(b.agent("check"))
     b.start()
     wait_for(b.writable)
     a.data = a.home / "upgraded"

@@ -113,7 +113,8 @@ def test_the_primary_fetches_what_only_a_former_primary_has(make_cluster, rejoin
     diverged = write_segments(a, 2)
     a.crash()
     b.start()
-    wait_for(lambda: not cluster.coordctl("failover", GROUP, "--to", b.name, "--yes").returncode)
+    force = ("failover", GROUP, "--to", b.name, "--yes")  # Unless the record trails far enough.
+    wait_for(lambda: b.writable() or not cluster.coordctl(*force).returncode)
     archive.set(failing=False)
     assert before_clone[0] in warning(archive, "may have a gap: no running member has")
 

@@ -169,6 +169,7 @@ def test_a_full_server_is_left_running_and_an_unusable_one_is_replaced(cluster):
             return refusal and a.log()[refusal.end() :].count(refusal[1]) > 5
 
         wait_for(refused_often)
+        wait_for(lambda: cluster.warning("agent_login_fails"))
         assert first.execute("SELECT 1").fetchone() == (1,)
     (a.data / "global/pg_filenode.map").chmod(0)
     wait_for(b.writable)
