@@ -13,7 +13,7 @@ from coord.core.planning.explain import explain
 from coord.core.planning.moves import FORCED_MS
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
-from coord.core.planning.requests import failover
+from coord.core.planning.requests import failover, may_yet_object
 from coord.core.serving import slot_state
 from coord.core.slo import summarize_delays
 from coord.core.state import Cause, Failback, FailoverMode, Group
@@ -149,6 +149,15 @@ def test_a_large_group_gives_each_owners_detail_once_and_ends_its_transition_onc
 
 
 # ---- an owner that does not serve ----
+
+
+@pytest.mark.parametrize("serves", [True, False])
+def test_a_failover_to_a_starting_database_waits_until_it_serves_or_objects(serves):
+    cluster = Cluster()
+    set_heirs(cluster, "a", "b")
+    assert [may_yet_object(cluster.view, cluster.group, one) for one in "ab"] == [True, False]
+    cluster.serve() if serves else cluster.report("a", health=FAILED)
+    assert not may_yet_object(cluster.view, cluster.group, "a")
 
 
 def test_a_forced_database_has_time_to_drop_the_objection_that_was_overruled():

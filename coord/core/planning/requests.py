@@ -262,6 +262,15 @@ def failover(
     ), losses
 
 
+def may_yet_object(view: View, name: GroupName, member: str) -> bool:
+    """Whether this is a database's new owner, of which it is not known yet if it needs force."""
+    group, owner = view.state.groups.get(name), view.state.owner_of(name)
+    if group is None or not group.data or owner is None or owner.member != member:
+        return False
+    slot = group.slots[0]
+    return bool(slot.starting) and not slot.forced and not _awaits_override(view, group, owner)
+
+
 def _awaits_override(view: View, group: Group, owner: Session) -> bool:
     """Whether this owner may be a database that refuses to open because it could lack commits."""
     report = view.reports.get(owner.handle, NO_REPORT)

@@ -18,6 +18,8 @@ from coord.errors import Conflict, CoordError, OutcomeUnknown, rejected_at
 from coord.node.interface import Coordinator
 
 CATCH_UP_POLL_S: Final = 0.1
+COMPARISON_MS: Final = 15_000
+"""How long a database that was just granted its slot may take to find that it must not open."""
 SWITCHOVER_MS: Final = 30_000
 """The default timeout in a group without routers."""
 
@@ -97,6 +99,10 @@ async def run_failover(
 ) -> tuple[LogIndex, list[str]]:
     """Makes `to` the owner. Returns the transition's log index and what may be lost."""
     view = coordinator.leader_view()
+    until_ms = view.leases.now_ms + min(COMPARISON_MS, timeout_ms // 2)
+    while requests.may_yet_object(view, group, to) and view.leases.now_ms < until_ms:
+        await asyncio.sleep(CATCH_UP_POLL_S)
+        view = coordinator.leader_view()
     command: Command | None = None
     losses: list[str] = []
     if request_id not in view.state.requests:
