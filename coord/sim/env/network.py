@@ -214,6 +214,7 @@ class Network:
                 self.deliver(end, start, lambda: self._hosts[start].receive(end, stale))
         if self.reorder_rate and self._rng.happens(self.reorder_rate):
             late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._rng.fraction() ** 3
+            late_us += self.path_delays_ms.get((start, end), 0) * MS  # No copy is faster than that.
             self._world.after(late_us, lambda: arrive() if self.reachable(start, end) else None)
             if self._rng.happens(0.5):
                 return
