@@ -32,8 +32,9 @@ def status(host):
     return wait_for(answer)
 
 
-def start(make_cluster, members, synchronous, lease="6s"):
+def start(make_cluster, members, synchronous, lease="6s", **settings):
     cluster = make_cluster(synchronous=synchronous, failsafe="1h", lease=lease)
+    cluster.settings |= settings
     hosts = cluster.hosts[:members]
     for host in hosts:
         host.tables["http"] = {"listen": f"{LOOPBACK}:{cluster.free_port()}"}
@@ -244,3 +245,18 @@ def test_a_password_rotation_that_begins_in_an_outage_ends_after_it(make_cluster
     wait_for(lambda: hosts[1].count() == 0)
     check_service(*hosts)
     assert servers(hosts) == before
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_quorum_commits_in_an_outage_and_fails_over_after_it(make_cluster):
+    cluster, hosts = start(make_cluster, 3, "strict", synchronous_quorum=1)
+    a, b, c = hosts
+    wait_for(lambda: "ANY 1" in a.value("SHOW synchronous_standby_names"))
+    begin_outage(cluster, hosts)
+    receiver = b.value("SELECT pid FROM pg_stat_wal_receiver")
+    os.kill(receiver, signal.SIGSTOP)
+    check_service(a, c)
+    os.kill(receiver, signal.SIGCONT)
+    end_outage(cluster, hosts)
+    a.crash()
+    assert cluster.primary().count() == 3

@@ -26,10 +26,6 @@ def copies(host):
     return sorted(path.name for path in host.home.glob("data.coord/unarchived/*/0*"))
 
 
-def warning(archive, text):
-    return wait_for(lambda: next((one for one in archive.warnings() if text in one), None), text)
-
-
 def wait_until_complete(archive, primary):
     last = close_segment(primary)
     wait_for(lambda: not archive.gaps(primary, last), "the archive has no gap", timeout=40)
@@ -47,7 +43,7 @@ def test_wal_from_an_outage_of_the_archive_survives_a_failover_and_a_rewind(make
     a.sql("CHECKPOINT")
     a.insert()
     wait_for(lambda: b.count() == 3)
-    assert unarchived[0] in warning(archive, "db-a: WAL archiving fails")
+    assert unarchived[0] in wait_for(lambda: cluster.warning("wal_archiving_fails"))
     b.sql("CHECKPOINT")  # It would remove the segments.
 
     a.crash()
@@ -116,7 +112,7 @@ def test_the_primary_fetches_what_only_a_former_primary_has(make_cluster, rejoin
     force = ("failover", GROUP, "--to", b.name, "--yes")  # Unless the record trails far enough.
     wait_for(lambda: b.writable() or not cluster.coordctl(*force).returncode)
     archive.set(failing=False)
-    assert before_clone[0] in warning(archive, "may have a gap: no running member has")
+    assert before_clone[0] in wait_for(lambda: cluster.warning("wal_missing"))
 
     if rejoin == "reinit":
         assert a.agent("reinit", "--yes", "--discard").returncode == 0
@@ -138,12 +134,13 @@ def test_a_gap_is_reported_until_it_is_accepted(make_cluster):
     cluster.wait_for_standby(b, a)
     a.crash()
     archive.set(failing=False)
-    assert lost[0] in warning(archive, "may have a gap")
+    assert lost[0] in wait_for(lambda: cluster.warning("wal_missing"))
 
     b.stop()
     b.start()
     wait_for(b.writable)
-    Path(re.search(r"create the file (\S+)", warning(archive, "may have a gap"))[1]).touch()
+    warning = wait_for(lambda: cluster.warning("wal_missing"))
+    Path(re.search(r"create the file (\S+)", warning)[1]).touch()
     wait_for(lambda: not archive.warnings())
 
 
@@ -195,7 +192,7 @@ def test_a_file_that_the_archive_refuses_does_not_block_the_others(make_cluster)
     wait_for(b.writable)
     newest = close_segment(b)
     wait_for(lambda: archive.has(other, newest))
-    assert refused in warning(archive, "of an earlier primary fails")
+    assert refused in wait_for(lambda: cluster.warning("wal_backlog_fails"))
     b.sql("CHECKPOINT")
     assert (b.data / "pg_wal" / refused).exists()
 

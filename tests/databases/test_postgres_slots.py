@@ -83,3 +83,15 @@ def test_a_planned_move_that_would_lose_a_slot_must_be_forced(cluster, move):
     assert a.writable()
     assert cluster.coordctl(move, GROUP, "--force").returncode == 0
     assert b.writable()
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_unlogged_tables_prevent_a_planned_move_only_while_they_have_rows(cluster):
+    a = cluster.a
+    cluster.bootstrap(a, cluster.b)
+    a.sql("CREATE UNLOGGED TABLE cache (n serial PRIMARY KEY)", "INSERT INTO cache VALUES (1)")
+    refusal = "lacks the rows of the unlogged tables in postgres"
+    dry_run = ("switchover", GROUP, "--dry-run")
+    wait_for(lambda: refusal in " ".join(cluster.coordctl(*dry_run).stderr.split()), timeout=20)
+    a.sql("TRUNCATE cache")
+    assert cluster.coordctl("switchover", GROUP).returncode == 0

@@ -307,7 +307,7 @@ def test_mariadb_sees_callers_addresses_while_every_account_has_a_secret(cluster
     wait_for(lambda: seen_as() == "127.0.0.1")
     assert not a.value("SELECT @@proxy_protocol_networks")
     assert checker.by_probe(a) == logins.Admission()
-    wait_for_status(cluster, "routers cannot pass on callers' addresses")
+    wait_for(lambda: cluster.warning("proxy_headers_suspended"))
     a.sql("DROP USER shop@'127.0.0.9'")
     wait_for(lambda: seen_as() == CALLER)
 

@@ -112,7 +112,7 @@ def test_postgres_reports_what_a_restart_would_change_and_what_differs(cluster):
         file.write("shared_bufers = 1GB\n")
     expect_warning(cluster, "pg_hba.conf differs between members")
     expect_warning(cluster, "db-b: the server would not start again")
-    assert "would_not_start" in [one["code"] for one in group(cluster)["warning_details"]]
+    assert cluster.warning("would_not_start")
     assert pending(b) is None
 
 

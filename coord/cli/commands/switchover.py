@@ -20,7 +20,9 @@ SWITCHOVER_TIMEOUT_MS = 30_000
 FAILOVER_TIMEOUT_MS = 90_000
 """The default maximum lease is 60 s."""
 force_option = click.option(
-    "--force", is_flag=True, help="Accept the loss of replication slots that the successor lacks."
+    "--force",
+    is_flag=True,
+    help="Accept the loss of what the successor lacks: slots or unlogged rows.",
 )
 slot_option = click.option(
     "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."

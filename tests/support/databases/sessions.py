@@ -7,11 +7,11 @@ def sleep(cluster, seconds):
     return f"SELECT {'pg_' * (cluster.database == 'postgres')}sleep({seconds})"
 
 
-def offer_tls(cluster):
+def offer_tls(cluster, **certificate):
     """Returns the arguments of a client with TLS and of one without."""
     directory = cluster.mkdir("tls")
     ca = certs.create_authority(directory)
-    cert, key = certs.issue(directory, "db", hosts=["127.0.0.1"])
+    cert, key = certs.issue(directory, "db", hosts=["127.0.0.1"], **certificate)
     for file in directory.iterdir():
         cluster.chown(file)
     if cluster.database == "postgres":

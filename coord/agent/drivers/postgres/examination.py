@@ -25,6 +25,7 @@ from coord.agent.drivers.postgres.logins import LoginReader
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.slots import MEMBER_SLOT
+from coord.agent.drivers.postgres.unlogged import UnloggedTables
 from coord.agent.drivers.settings import SynchronousMode
 from coord.api.v1.types_pb2 import (
     RESTART_ORDER_PRIMARY_FIRST,
@@ -61,6 +62,7 @@ WHERE NOT temporary AND restart_lsn IS NOT NULL AND to_jsonb(slot) ->> 'invalida
     AND (slot_type = 'physical' OR NOT pg_is_in_recovery() OR to_jsonb(slot) @> '{"synced": true}')
 ORDER BY 1, 2"""
 """Those that a primary's consumers use, and those with which they could go on at a standby."""
+DATABASES: Final = "SELECT oid::text, datname FROM pg_database WHERE NOT pg_is_in_recovery()"
 RULES: Final = """
 SELECT line_number, type, database, user_name, address, netmask, auth_method
 FROM pg_hba_file_rules"""
@@ -95,6 +97,7 @@ class Examiner:
         self._server = server
         self._session = SqlSession(server)
         self._logins = LoginReader(self._session)
+        self._unlogged = UnloggedTables(server.data)
         self._used: set[str] = set()
         """A slot still counts while its consumer reconnects."""
 
@@ -104,14 +107,22 @@ class Examiner:
         running = {row[0].lower(): Parameter(*row) for row in await self._session.query(PARAMETERS)}
         rules = await self._session.query(RULES)
         found = await asyncio.to_thread(self._examine, lines, running, rules)
+        return replace(found, logins=await self._logins.read(), resources=await self._resources())
+
+    async def _resources(self) -> tuple[str, ...]:
         slots = await self._session.query(SLOTS)
         self._used = {name for _, name, used in slots if used or name in self._used}
-        resources = (
+        resources = [
             f"the {kind} slot {name}"
             for kind, name, _ in slots
             if name in self._used and not MEMBER_SLOT.fullmatch(name)
-        )
-        return replace(found, logins=await self._logins.read(), resources=tuple(resources))
+        ]
+        if oids := await asyncio.to_thread(self._unlogged.databases):
+            names = sorted(
+                name for oid, name in await self._session.query(DATABASES) if oid in oids
+            )
+            resources += [f"the rows of the unlogged tables in {name}" for name in names]
+        return tuple(resources)
 
     def _examine(
         self, lines: list[Line], running: Mapping[str, Parameter], rules: list[tuple[object, ...]]
