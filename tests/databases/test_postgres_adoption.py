@@ -5,7 +5,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from coord.agent.drivers.postgres.binaries import find_programs
 from tools.harness.databases import wait_for
 from tools.harness.unmanaged_postgres import (
     PATRONI_PYTHON,
@@ -14,6 +13,7 @@ from tools.harness.unmanaged_postgres import (
     base_backup,
     create_debian_cluster,
     initdb,
+    oldest_programs,
     running,
 )
 
@@ -160,9 +160,9 @@ def test_migration_from_patroni(cluster):
 
 @pytest.mark.matrix
 def test_major_upgrade(cluster):
-    """From PostgreSQL 15 to the version under test, as in the guide `postgres-upgrade.md`."""
+    """From the oldest version to the one under test, as in the guide `postgres-upgrade.md`."""
     a, b = cluster.a, cluster.b
-    old_bin = cluster.settings["programs"] = find_programs(15)
+    old_bin = cluster.settings["programs"] = oldest_programs(cluster)
     initdb(a, binaries=old_bin)
 
     def use_archive(name):

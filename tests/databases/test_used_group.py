@@ -9,12 +9,11 @@ from functools import partial
 
 import pytest
 
-from coord.agent.drivers.postgres.binaries import find_programs
 from tests.support.databases.sessions import offer_tls
 from tools.harness.databases import Host, wait_for
 from tools.harness.processes import COORDCTL
 from tools.harness.servers import GROUP
-from tools.harness.unmanaged_postgres import append, running
+from tools.harness.unmanaged_postgres import append, oldest_programs, running
 from tools.harness.wal_archive import close_segment
 
 pytestmark = [pytest.mark.slow, pytest.mark.matrix, pytest.mark.needs("haproxy")]
@@ -30,10 +29,10 @@ def cluster(make_cluster):
 
 def use_archive(cluster, name):
     folder = cluster.mkdir(name)
-    store = f"cp %p {folder}/new && mv {folder}/new {folder}/%f"
+    store = "cmp -s %p $to || (test ! -e $to && cp %p $to.new && mv $to.new $to)"
     cluster.a.options = cluster.b.options = [
         "archive_mode=on",
-        f"archive_command='cmp -s %p {folder}/%f || (test ! -e {folder}/%f && {store})'",
+        f"archive_command='to={folder}/%f; {store}'",
         f"restore_command='cp {folder}/%f %p'",
     ]
 
@@ -132,7 +131,9 @@ def test_an_adoption_by_a_new_group(cluster):
     create_group_again(cluster)
     for host in (a, b):
         for file in host.data.glob("coord.*"):
-            file.write_text("") if file.suffix == ".conf" else file.unlink()
+            file.unlink()
+        conf = host.data / "postgresql.conf"
+        conf.write_text(re.sub(r"(?m)^include.*coord.*", "", conf.read_text()))
     (b.data / "standby.signal").unlink(missing_ok=True)
     a.start()
     b.start()
@@ -143,7 +144,7 @@ def test_an_adoption_by_a_new_group(cluster):
 
 @POSTGRES
 def test_a_major_upgrade(cluster):
-    new, cluster.bin = cluster.bin, find_programs(15)
+    new, cluster.bin = cluster.bin, oldest_programs(cluster)
     a, b, router = cluster.a, cluster.b, use(cluster)
     identifier = b.value("SELECT system_identifier::text FROM pg_control_system()")
     a.stop()

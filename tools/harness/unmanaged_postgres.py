@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from signal import SIGINT
 
-from coord.agent.drivers.postgres.binaries import installed
+from coord.agent.drivers.postgres.binaries import binary_version, installed
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import TIMEOUT_S, Cluster, Host, Process, wait_for
 
@@ -18,6 +18,12 @@ PATRONI_PYTHON = Path(sys.prefix, "patroni/bin/python")
 def append(file: Path, *lines: str) -> None:
     with file.open("a") as output:
         output.writelines(f"{line}\n" for line in lines)
+
+
+def oldest_programs(cluster: Cluster) -> Path:
+    """Those from which a test can upgrade to the cluster's."""
+    folders = (*installed().values(), cluster.bin)
+    return min(folders, key=lambda folder: binary_version(folder / "postgres") or 0)
 
 
 def _initdb_options(host: Host) -> tuple[str, ...]:
