@@ -59,7 +59,7 @@ class DnsServer:
     tcp_port: int
 
     def __init__(self, coordinator: Coordinator, servers: Sequence[str]) -> None:
-        self._hosts = HostCache()
+        self._hosts = HostCache(servers := tuple(servers))
         self._zone = Zone(coordinator, self._hosts, servers)
         self._waiting = 0
         self._clock = SystemClock()

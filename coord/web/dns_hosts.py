@@ -6,12 +6,13 @@ Forwarders such as dnsmasq pass a CNAME on without following it, and so does the
 import _thread
 import asyncio
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, TypeAlias
 
-from coord.net.addresses import parse_ip
+from coord.net.addresses import is_loopback, parse_ip, split_address
 
 FRESH_S: Final = 1.0
 """How long a result is used without another lookup."""
@@ -21,6 +22,8 @@ NAMES_MAX: Final = 1024
 THREADS_MAX: Final = 8
 ADDRESSES_MAX: Final = 8
 """For one name."""
+BEYOND_GATEWAY: Final = "198.51.100.1"
+"""Reserved for documentation, so only the default route leads there."""
 
 Ip: TypeAlias = IPv4Address | IPv6Address
 
@@ -41,7 +44,10 @@ class _Entry:
 
 
 class HostCache:
-    def __init__(self) -> None:
+    def __init__(self, servers: Iterable[str] = ()) -> None:
+        """`servers` are the addresses of the nodes' DNS ports."""
+        hosts = (split_address(server)[0] for server in servers)
+        self._servers = [host for host in hosts if not is_loopback(host)]
         self._entries: dict[str, _Entry] = {}
         """The one that was used last comes last."""
         self._threads = asyncio.Semaphore(THREADS_MAX)
@@ -84,6 +90,9 @@ class HostCache:
 
         def look_up() -> None:
             ips = _resolve(host)
+            if ips and self._servers and not is_loopback(host):
+                # On Debian, a machine's own name has a loopback address.
+                ips = tuple(ip for ip in ips if not ip.is_loopback) or _own_address(self._servers)
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(finish, ips)
 
@@ -98,6 +107,18 @@ class HostCache:
             entry.ips = ips
         entry.lookup, entry.expires_s = None, loop.time() + FRESH_S
         entry.settled.set()
+
+
+def _own_address(servers: list[str]) -> tuple[Ip, ...]:
+    """This machine's address on the route to the DNS servers, if it has one. Sends nothing."""
+    for host in (*servers, BEYOND_GATEWAY):
+        for ip in _resolve(host) or ():
+            family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
+            with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as route:
+                route.connect((str(ip), 1))
+                if (own := parse_ip(route.getsockname()[0])) and not own.is_loopback:
+                    return (own,)
+    return ()
 
 
 def _resolve(host: str) -> tuple[Ip, ...] | None:

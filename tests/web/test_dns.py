@@ -3,6 +3,8 @@
 import asyncio
 import socket
 import struct
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import AsyncIterator
@@ -337,3 +339,25 @@ async def test_an_owner_that_does_not_serve_has_no_records() -> None:
         port.node.change_slot("shop", not_serving=True)
         assert await port.resolve("_primary._tcp.shop", "SRV") == []
         assert await port.resolve("standby.shop") == []
+
+
+@pytest.mark.slow
+@pytest.mark.needs("namespaces")
+def test_the_nodes_own_host_name_does_not_lead_clients_to_their_loopback(tmp_path):
+    (tmp_path / "hosts").write_text("127.0.1.1 db1\n")
+    host = "ip link set lo up; ip address add 10.9.0.1 dev lo; "
+    host += f'mount --bind {tmp_path}/hosts /etc/hosts; exec "$@"'
+    program = """if True:
+        import asyncio
+        from coord.web.dns_hosts import HostCache, LookupPending
+        async def main(cache):
+            try:
+                cache.get(["db1"])
+            except LookupPending as pending:
+                await pending.settled.wait()
+            print(*cache.get(["db1"]))
+        for server in ("10.9.0.1:53", "127.0.0.1:53"):
+            asyncio.run(main(HostCache([server])))
+    """
+    command = ("unshare", "-rnm", "sh", "-ec", host, "sh", sys.executable, "-c", program)
+    assert subprocess.check_output(command, text=True).split() == ["10.9.0.1", "127.0.1.1"]

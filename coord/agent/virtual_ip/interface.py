@@ -13,7 +13,7 @@ import shutil
 import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from pathlib import Path
 from typing import Any, Final, Self
@@ -103,9 +103,24 @@ class Interface:
         return oldest == ip and not self.claimed
 
     @property
+    def fitted(self) -> IPv4Interface | IPv6Interface:
+        """The virtual IP with a prefix length that adds no route into the host's own networks. Such
+        a route would make it the source of outgoing connections, or bypass the gateway."""
+        wanted = self.virtual.address
+        own = (one.address for one in self.addresses if not one.leased)
+        others = (
+            one.network for one in own if one.version == wanted.version and one.ip != wanted.ip
+        )
+        networks = [one for one in others if one.overlaps(wanted.network)]
+        if not networks or wanted.network.num_addresses == 1:
+            return wanted
+        lengths = (one.prefixlen for one in networks if wanted.ip in one)
+        return ip_interface(f"{wanted.ip}/{max(lengths, default=wanted.max_prefixlen)}")
+
+    @property
     def shares_prefix(self) -> bool:
         """Whether the host has an address of its own in the virtual IP's network."""
-        address = self.virtual.address
+        address = self.fitted
         own = (one.address.ip for one in self.addresses if not one.leased)
         return any(ip != address.ip and ip in address.network for ip in own)
 
@@ -185,7 +200,7 @@ def missing_capabilities() -> str:
 
 async def add(interface: Interface, lifetime_s: int) -> None:
     """Adds the virtual IP, or renews its lifetime. Raises Unavailable."""
-    virtual = interface.virtual
+    virtual = replace(interface.virtual, address=interface.fitted)
     _write_record(virtual)
     flags = []
     if virtual.address.version == 6:
