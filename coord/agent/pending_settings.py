@@ -69,15 +69,14 @@ class PendingSettings:
             self._in_effect |= EARLIER_RELEASES
 
     def describe(self) -> str:
-        """The keys that are not in effect, each with its old and new value; empty if none."""
+        """The keys that are not in effect, with their old and new values; empty if none."""
         return ", ".join(
-            f"{key} ({self._in_effect[key]} -> {value})"
-            for key, value in self._configured.items()
-            if self._in_effect[key] != value
+            one.name + f" ({one.running} -> {one.configured})" * (one.running != one.configured)
+            for one in self.to_proto()
         )
 
     def to_proto(self) -> list[PendingSetting]:
-        """The same for the nodes. A command may contain a secret, so only its key is given."""
+        """A command may contain a secret, so only its key is given."""
         return [
             PendingSetting(name=key)
             if key == "process.command"

@@ -125,9 +125,7 @@ class Table:
             try:
                 argv = tuple(shlex.split(text))
             except ValueError as error:
-                raise _InvalidValue(
-                    f"{_brief(text)} cannot be read as a command: {error}"
-                ) from None
+                raise _InvalidValue(f"cannot be read as a command: {error}") from None
             if not argv or len(text) > COMMAND_MAX:
                 raise _InvalidValue(f"must name a program, with at most {COMMAND_MAX} characters")
             return argv
@@ -269,7 +267,9 @@ class Table:
         value = self._values[key]
         # bool is a subclass of int.
         if not isinstance(value, kind) or (kind is int and isinstance(value, bool)):
-            self.error(key, f"must be {expected}, not {_brief(value)}")
+            # A command that is written as a list may have a secret.
+            shown = "a list" if isinstance(value, list) else _brief(value)
+            self.error(key, f"must be {expected}, not {shown}")
             return default
         try:
             return check(value)

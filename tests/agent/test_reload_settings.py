@@ -28,7 +28,7 @@ def test_a_setting_is_pending_until_the_session_or_the_program_starts_again():
     second = PendingSettings(NEW, first.to_json())
     second.set_session("1")
     third = PendingSettings(NEW, second.to_json())
-    assert third.describe() == "member.priority (0 -> 5), process.command (a -> b)"
+    assert third.describe() == "member.priority (0 -> 5), process.command"
     third.program_started()
     assert third.describe() == "member.priority (0 -> 5)"
     third.set_session("2")

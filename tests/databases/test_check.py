@@ -284,3 +284,12 @@ def test_an_ipv6_address_works_or_is_rejected(cluster):
     wait_for(b.writable)
     a.start()
     cluster.wait_for_standby(a, b)
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb"])
+@pytest.mark.any_version
+def test_a_syntax_error_in_first_sql_shows_no_password(cluster):
+    set_first_sql(cluster, "CREATE USER shop 's3cret';\n")
+    output = str(cluster.a.agent("check"))
+    assert "first_sql fails" in output
+    assert "s3cret" not in output

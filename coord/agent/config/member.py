@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
+from coord.agent.redaction import name_of
 from coord.agent.settings import (
     About,
     Check,
@@ -208,7 +209,7 @@ def _read_program(
         table.error("command", f"{other}: remove one of them")
     command = command or configured
     if command and not is_database and shutil.which(command[0]) is None:
-        table.missing_file("command", f"'{command[0]}' was not found or is not executable")
+        table.missing_file("command", f"'{name_of(command)}' was not found or is not executable")
     stop = table.text("stop_signal", default.stop_signal.name).upper().removeprefix("SIG")
     number = getattr(signal, f"SIG{stop}", None)
     if not isinstance(number, signal.Signals):
@@ -269,9 +270,7 @@ def _read_check(table: Table, directory: Path) -> Check:
         if kind == CheckKind.PING and shutil.which("ping") is None:
             table.host_error(key, "the program 'ping' is not installed")
         if kind == CheckKind.HTTP and not target[0].startswith(("http://", "https://")):
-            table.error(
-                key, f"'{target[0]}' is not a URL", 'such as "http://127.0.0.1:8080/healthz"'
-            )
+            table.error(key, "is not a URL", 'such as "http://127.0.0.1:8080/healthz"')
     default = About.HOST if kind == CheckKind.PING else About.PROGRAM
     check = Check(
         name=table.identifier("name", kind.name.lower()),
@@ -317,9 +316,11 @@ def _read_hooks(table: Table) -> Hooks:
     for name in ("on_promote", "on_demote", "on_standby"):
         argv = getattr(hooks, name)
         if argv and "://" not in argv[0] and shutil.which(argv[0]) is None:
-            table.missing_file(name, f"the command '{argv[0]}' was not found or is not executable")
+            table.missing_file(
+                name, f"the command '{name_of(argv)}' was not found or is not executable"
+            )
         elif argv and "://" in argv[0] and not argv[0].startswith(("http://", "https://")):
-            table.error(name, f"'{argv[0]}' is neither a command nor an http URL")
+            table.error(name, f"'{name_of(argv)}' is neither a command nor an http URL")
     table.finish()
     return hooks
 

@@ -8,6 +8,7 @@ from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.findings import Finding, warning
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.redaction import name_of, without_url
 from coord.agent.settings import Hooks, Program, Run
 from coord.agent.timeouts import effective_ms
 from coord.errors import Unavailable
@@ -57,7 +58,7 @@ class HookDriver:
         except TimeoutError:
             failure = f"did not finish within {timeout_ms} ms and was killed"
         if failure:
-            raise Unavailable(f"{' '.join(hook)}: {failure}")
+            raise Unavailable(f"{name_of(hook)}: {failure}")
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         hook = self._hooks.get(RoleChange.DEMOTE, ())
@@ -97,5 +98,5 @@ async def _post(url: str, context: RoleContext) -> str:
             ) as response,
         ):
             return "" if response.status in SUCCESS_STATUSES else f"status {response.status}"
-    except aiohttp.ClientError as error:
-        return str(error) or type(error).__name__
+    except (aiohttp.ClientError, ValueError) as error:
+        return without_url(str(error)) or type(error).__name__

@@ -7,6 +7,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
+from coord.agent.redaction import name_of
 from coord.config.tables import Table
 from coord.net.addresses import split_host_port
 
@@ -123,7 +124,7 @@ def read_database(table: Table, address: str, directory: Path, account: str) -> 
     options = table.texts("options")
     for option in options:
         if "=" not in option:
-            table.error("options", f"'{option}' is not NAME=VALUE")
+            table.error("options", f"'{name_of([option])}' is not NAME=VALUE")
     password, other_password = read_passwords(table, "password_file", directory)
     synchronous_mode = table.choice("synchronous", SynchronousMode.OFF)
     synchronous_count = table.integer("synchronous_count", 0, least=1)

@@ -13,6 +13,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.redaction import without_url
 from coord.agent.settings import About, Check, CheckKind
 from coord.agent.timeouts import DefaultMs, effective_ms, scaled
 from coord.core.warnings import StatusWarning
@@ -107,7 +108,7 @@ class Checks:
             except TimeoutError:
                 failure = f"no answer within {timeout_ms} ms"
             except Exception as error:
-                failure = str(error) or type(error).__name__
+                failure = without_url(str(error)) or type(error).__name__
             self._on_result(check.name, not failure, failure)
             interval_s = check.interval_ms / 1000
             if self._awaited(check.name):

@@ -12,6 +12,7 @@ from typing import Final
 
 from coord.agent.actions import Apply, Grant
 from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.redaction import name_of
 from coord.agent.settings import VirtualIp
 from coord.agent.supervisor import Supervisor
 from coord.agent.timeouts import effective_ms, scaled
@@ -135,7 +136,7 @@ class AddressKeeper:
     async def _hold(self, virtual: VirtualIp, interface: Interface) -> None:
         self._claimed.add(virtual)
         self._cleared.discard(virtual)
-        good = [one for one in interface.assigned if one.address == virtual.address and one.usable]
+        good = [one for one in interface.assigned if one.address == interface.fitted and one.usable]
         if not good:
             again = " again: something has removed it" if self._rounds[virtual] else ""
             log.log(logging.WARNING if again else logging.INFO, "adding %s%s", virtual, again)
@@ -192,7 +193,7 @@ class AddressKeeper:
         for hook in list(plan.former_hooks):
             if moves_address(hook) or (grant is None and not self._supervisor.keeps_grant):
                 if failure := await self._run_hook(hook, demoting=True):
-                    log.error("%s failed: %s", shlex.join(hook), failure)
+                    log.error("%s failed: %s", name_of(hook), failure)
                 plan.former_hooks.remove(hook)
         if plan.promote_again and self._may_promote(grant):
             failure = await self._run_hook(plan.hooks.on_promote, demoting=False)
@@ -204,7 +205,7 @@ class AddressKeeper:
 
     async def _run_hook(self, hook: Command, *, demoting: bool) -> str:
         """Returns why it failed, or an empty string."""
-        log.info("running %s", shlex.join(hook))
+        log.info("running %s", shlex.join(hook[-4:]) if moves_address(hook) else name_of(hook))
         timeout_ms = effective_ms(self._plan.hooks.timeout_ms)
         spared = demoting and not self._supervisor.keeps_grant
         try:

@@ -2,6 +2,7 @@
 
 import json
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
@@ -11,6 +12,7 @@ from coord.agent.actions import RoleChange
 from coord.agent.cli import agent
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.hooks import HookDriver
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import Hooks, Program
 from coord.errors import Unavailable
 
@@ -73,3 +75,20 @@ def test_check_warns_if_standbys_would_copy_a_restarted_primary(tmp_path, proces
     result = CliRunner().invoke(agent, ["--config", str(file), "check"], obj=("true",))
     assert result.exit_code == 0, result.output
     assert ("standbys follow the primary" in result.output) == warns
+
+
+@pytest.mark.parametrize(
+    "hook",
+    [
+        ("curl", "-H", "Authorization: s3cret"),
+        ("TOKEN=s3cret", "curl"),
+        ("http://admin:s3cret@127.0.0.1:1/s3cret?s3cret",),
+        ("http://admin:s3cret/x@127.0.0.1:1/",),
+    ],
+)
+async def test_the_failure_of_a_hook_shows_no_credential(hook):
+    processes = AsyncMock(**{"call.return_value": ExitStatus("exit code 7", 7)})
+    driver = HookDriver(Program(), Hooks(on_promote=hook), processes)
+    with pytest.raises(Unavailable) as failure:
+        await driver.change_role(RoleChange.PROMOTE, CONTEXT)
+    assert "s3cret" not in failure.value.message

@@ -39,8 +39,11 @@ def _derive(password: str) -> str:
 
 def account_statements(settings: ServerSettings) -> list[str]:
     """Idempotent statements, one line each."""
-    statements = [*SESSION, *_create(settings, settings.role, settings.password)]
-    statements.append(f"GRANT ALL ON *.* TO {quoted(settings.role)}@'%' WITH GRANT OPTION")
+    statements = [*SESSION]
+    # The socket has no TLS, so it needs an account that requires no certificate.
+    for host in ("localhost", "%") if settings.tls_cert else ("%",):
+        statements += _create(settings, settings.role, settings.password, host)
+        statements.append(f"GRANT ALL ON *.* TO {quoted(settings.role)}@'{host}' WITH GRANT OPTION")
     user, password = replication_credentials(settings)
     if user == settings.role:
         statements.append(f"DROP USER IF EXISTS {quoted(_replication_user(settings))}@'%'")
@@ -67,9 +70,11 @@ def account_statements(settings: ServerSettings) -> list[str]:
     return statements + _for_passwordless("", "DROP USER", "''")
 
 
-def _create(settings: ServerSettings, user: str, password: str) -> list[str]:
-    account = f"{quoted(user)}@'%' IDENTIFIED BY {quoted(password)} ACCOUNT UNLOCK"
-    account += " PASSWORD EXPIRE NEVER"
+def _create(settings: ServerSettings, user: str, password: str, host: str = "%") -> list[str]:
+    account = f"{quoted(user)}@'{host}' IDENTIFIED BY {quoted(password)}"
+    if settings.tls_cert and host == "%":
+        account += " REQUIRE X509" if settings.require_client_cert else " REQUIRE NONE"
+    account += " ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
     if isinstance(settings, Mysql):
         account += " PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
     return [f"CREATE USER IF NOT EXISTS {account}", f"ALTER USER {account}"]

@@ -62,6 +62,8 @@ class Connections:
             self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if settings.tls_ca:
                 self._tls.load_verify_locations(settings.tls_ca)
+                if settings.tls_cert:
+                    self._tls.load_cert_chain(settings.tls_cert, settings.tls_key)
             else:
                 self._tls.check_hostname = False
                 self._tls.verify_mode = ssl.CERT_NONE

@@ -44,6 +44,8 @@ class MariadbProvisioner(Provisioner):
         tls: tuple[str, ...] = ("--skip-ssl-verify-server-cert",)
         if settings.tls_ca:
             tls = (f"--ssl-ca={settings.tls_ca}", "--ssl-verify-server-cert")
+        if settings.tls_cert:
+            tls += (f"--ssl-cert={settings.tls_cert}", f"--ssl-key={settings.tls_key}")
         await self._initialize(staging, staging.data)
         await self._run(
             *(str(settings.programs / "mariadb-dump"), *client, f"--result-file={dump}"),

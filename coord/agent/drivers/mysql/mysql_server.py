@@ -57,12 +57,13 @@ class MysqlProvisioner(Provisioner):
     async def _clone_instance(self, staging: Staging, socket: str, source: str) -> None:
         settings = self._settings
         host, port = split_address(source)
+        files = (("ca", settings.tls_ca), ("cert", settings.tls_cert), ("key", settings.tls_key))
         # The target must not exist. It holds at most what an earlier attempt copied.
         await asyncio.to_thread(shutil.rmtree, staging.data, ignore_errors=True)
         await self._query(
             socket,
             f"SET GLOBAL clone_valid_donor_list = {quoted(f'{host}:{port}')}",
-            *([f"SET GLOBAL clone_ssl_ca = {quoted(str(ca))}"] if (ca := settings.tls_ca) else []),
+            *(f"SET GLOBAL clone_ssl_{name} = {quoted(str(file))}" for name, file in files if file),
             f"CLONE INSTANCE FROM {quoted(settings.role)}@{quoted(host)}:{port} "
             f"IDENTIFIED BY {quoted(self._password(source))} "
             f"DATA DIRECTORY = {quoted(str(staging.data))}"

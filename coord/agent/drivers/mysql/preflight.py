@@ -165,7 +165,13 @@ def _paths(settings: ServerSettings, options: Options) -> Iterator[Finding]:
             yield Finding(f"{directory} must exist and be writable for the server's user")
     given = Configuration(settings, member="").given
     files = [data / given[name] for name in READ_FILES if given.get(name)]
-    for file in (settings.config_file, settings.tls_ca, *files):
+    for file in (
+        settings.config_file,
+        settings.tls_ca,
+        settings.tls_cert,
+        settings.tls_key,
+        *files,
+    ):
         if file and _run(settings, "test", "-r", str(file)).returncode:
             yield Finding(f"{file} must exist and be readable for the server's user")
 
@@ -244,7 +250,8 @@ async def _running_server(
                 f"and drops anonymous accounts; set a password for any others"
             )
         )
-    if found := await names(f"{users} AND user = {quoted(settings.role)} AND host != '%'"):
+    own = "'%', 'localhost'" if settings.tls_cert else "'%'"
+    if found := await names(f"{users} AND user = {quoted(settings.role)} AND host NOT IN ({own})"):
         findings.append(Finding(f"{found} would shadow the agent's account: drop it, or set role"))
     if found := await names(
         "SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables "

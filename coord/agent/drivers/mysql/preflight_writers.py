@@ -82,7 +82,7 @@ async def check_server(settings: ServerSettings, configuration: Configuration) -
             "XA transactions are prepared (see XA RECOVER): complete them on the primary only"
             + ("" if mysql else ", and before a member is cloned")
         )
-    local = ("root", settings.account or "mysql")
+    local = ("root", settings.role, settings.account or "mysql")
     own = {f"{quoted(settings.role)}@'%'", *(f"{quoted(user)}@'localhost'" for user in local)}
     if accounts := [one["grantee"] for one in administrators if one["grantee"] not in own]:
         findings.append(

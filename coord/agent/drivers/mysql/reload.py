@@ -54,6 +54,8 @@ class Reloader:
     def _wanted(self) -> Applied:
         settings = self._settings
         tls = str(settings.tls_ca or settings.tls)
+        if settings.tls_cert:
+            tls += f" {settings.tls_cert} {settings.tls_key} {settings.require_client_cert}"
         return Applied(self._configuration.effective(), settings.role, settings.password, tls)
 
     def record_start(self) -> None:
@@ -94,7 +96,7 @@ class Reloader:
             return False
         old, new = self.applied(), self._wanted()
         credentials_changed = (old.user, old.password) != (new.user, new.password)
-        if credentials_changed:
+        if credentials_changed or (self._settings.tls_cert and old.tls != new.tls):
             await self.update_accounts()
         elif not old.accounts_secured:
             try:

@@ -208,6 +208,8 @@ class Server:
             "PASSWORD": quoted(password),
             "SSL": int(self.settings.tls),
             "SSL_CA": quoted(str(self.settings.tls_ca or "")),
+            "SSL_CERT": quoted(str(self.settings.tls_cert or "")),
+            "SSL_KEY": quoted(str(self.settings.tls_key or "")),
             "SSL_VERIFY_SERVER_CERT": int(bool(self.settings.tls_ca)),
         }
         prefix = self.source_keyword.upper()
@@ -222,6 +224,7 @@ class Server:
             "User": self._source_credentials(endpoint)[0],
             "SSL_Allowed": "Yes" if self.settings.tls else "No",
             "SSL_CA_File": self.settings.tls_ca or "",
+            **({"SSL_Cert": self.settings.tls_cert} if self.settings.tls_cert else {}),
         }
         by_gtid = status.get("Auto_Position") == 1 or status.get("Using_Gtid") == "Slave_Pos"
         return by_gtid and all(

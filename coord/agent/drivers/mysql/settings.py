@@ -33,6 +33,11 @@ class ServerSettings(Database):
     """Connections to other members' servers require TLS."""
     tls_ca: Path | None = None
     """Verifies their certificates and host names."""
+    tls_cert: Path | None = None
+    tls_key: Path | None = None
+    """The client certificate that the agent and replication present."""
+    require_client_cert: bool = False
+    """Over TCP, the agent's accounts need a certificate as well as their password."""
     routers: tuple[str, ...] = ()
     """MariaDB only: the hosts and networks that may state a caller's address."""
 
@@ -157,8 +162,24 @@ def _read_server_settings(
             ssl.create_default_context(cafile=tls_ca)
         except OSError as error:
             table.host_error("tls_ca", f"{tls_ca} is not a readable PEM certificate: {error}")
+    cert, key = (_file(table, name, directory) for name in ("tls_cert", "tls_key"))
+    if cert and key:
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key, password="")
+        except OSError as error:
+            table.host_error("tls_cert", f"{cert} cannot be used with {key}: {error}")
+    if ("tls_cert" in table) != ("tls_key" in table) or (
+        "tls_cert" in table and "tls_ca" not in table
+    ):
+        table.error("tls_cert", "must be set together with tls_key and tls_ca")
+    require_client_cert = table.flag("require_client_cert", False)
+    if require_client_cert and "tls_cert" not in table:
+        table.error("require_client_cert", "needs tls_cert, or the agents could not log in")
     return {
         **common,
+        "tls_cert": cert,
+        "tls_key": key,
+        "require_client_cert": require_client_cert,
         "server": server or Path(),
         "config_file": config_file,
         "file_options": file_options,

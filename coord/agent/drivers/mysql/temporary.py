@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 import pymysql
-from pymysql.constants import CLIENT
+from pymysql.constants import CLIENT, ER
 
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections, rejected
@@ -123,7 +123,9 @@ class TemporaryServer:
                     while cursor.nextset():
                         done += 1
         except pymysql.Error as error:
-            raise StorageError(f"first_sql fails in statement {done + 1}: {error}") from None
+            # That message quotes the statement, which may have a password.
+            cause = "a syntax error" if error.args[:1] == (ER.PARSE_ERROR,) else error
+            raise StorageError(f"first_sql fails in statement {done + 1}: {cause}") from None
 
 
 def batches(script: bytes) -> Iterator[bytes]:

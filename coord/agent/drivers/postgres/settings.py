@@ -13,6 +13,7 @@ from coord.agent.drivers.postgres.conf_syntax import parse_option
 from coord.agent.drivers.postgres.initdb_options import option_problem
 from coord.agent.drivers.postgres.parameters import MANAGED
 from coord.agent.drivers.settings import Database, check_synchronous, read_database, read_passwords
+from coord.agent.redaction import name_of
 from coord.config.tables import Table
 
 SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
@@ -125,7 +126,9 @@ def _check_options(table: Table, options: tuple[str, ...], *, restores: bool) ->
         try:
             name, _ = parse_option(option)
         except ValueError as error:
-            table.error("options", f"{option!r} {error}", "write it as in postgresql.conf")
+            table.error(
+                "options", f"{name_of([option])!r} {error}", "write it as in postgresql.conf"
+            )
             continue
         if restores and name.startswith("recovery_target"):
             remedy = "have bootstrap_command write it to postgresql.auto.conf"

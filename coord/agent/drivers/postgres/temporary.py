@@ -2,6 +2,7 @@
 reach. It runs `first_sql`, and the trial start of `coord-agent check`."""
 
 import os
+import re
 import shutil
 import signal
 from collections.abc import Mapping
@@ -19,6 +20,7 @@ from coord.agent.drivers.postgres.server import is_ready
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.scratch import Scratch, scratch_directory, server_can
 from coord.agent.process.guardian_client import GuardianClient
+from coord.errors import StorageError
 
 FILES: Final = (
     *("ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir"),
@@ -113,7 +115,10 @@ class TemporaryServer:
 
     async def run_first_sql(self, script: Path) -> None:
         file = self._readable(script)
-        await self.psql("first_sql fails", "-f", str(file), directory=file.parent)
+        try:
+            await self.psql("first_sql fails", "-f", str(file), directory=file.parent)
+        except StorageError as error:  # A syntax error may quote a password.
+            raise StorageError(re.sub(r"(?s)(?<!\w)E?'.*", "...", error.message)) from None
         await self.check_login(f"first_sql locks out the superuser {self._settings.role}")
 
     def _readable(self, script: Path) -> Path:
