@@ -71,6 +71,9 @@ class NodeCredentials:
         self._check_now = asyncio.Event()
         self._problem = ""
         """Why the files on disk are not in use."""
+        self._server: ApiServer | None = None
+        self._checked_access = config.security.access
+        """The rules that the open streams have been compared with."""
         self._warned_ms: int | None = None
         self._tls = self._load(None)
         self._subscribers: list[Callable[[LoadedTls], Awaitable[None]]] = []
@@ -117,6 +120,7 @@ class NodeCredentials:
                 await server.interceptor.end_untrusted_streams()
 
         self.subscribe(apply)
+        self._server = server
 
     def add_to_report(self, report: peer_pb2.NodeReport) -> None:
         report.certificate_problem = self._problem[:PROBLEM_CHARS_MAX]
@@ -135,7 +139,9 @@ class NodeCredentials:
             log.error("could not reload the configuration", extra={"why": error.message})
             return
         new = config.security
-        files = replace(self._config.security, ca=new.ca, cert=new.cert, key=new.key)
+        files = replace(
+            self._config.security, ca=new.ca, cert=new.cert, key=new.key, access=new.access
+        )
         self._config = replace(self._config, security=files)
         self._authorizer.set_access(new.access)
         log.info("access rules reloaded", extra={"entries": len(new.access)})
@@ -170,6 +176,9 @@ class NodeCredentials:
             await wait_at_most(self._check_now, CHECK_INTERVAL_S)
             self._check_now.clear()
             await self.reload_certificates()
+            if self._server and self._checked_access != (access := self._config.security.access):
+                self._checked_access = access
+                await self._server.interceptor.end_untrusted_streams()
 
     def _load(self, current: LoadedTls | None) -> LoadedTls | None:
         """Blocks. Returns `current` if nothing has changed."""

@@ -7,10 +7,13 @@ a browser can present one instead.
 
 import base64
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
 from aiohttp import web
 
+from coord.errors import Rejected
 from coord.web.errors import is_utf8
 from coord.web.probes import is_probe
 
@@ -25,6 +28,17 @@ PermissionDenied."""
 Authorize = Callable[[str, Any], None]
 """Takes an rpc's full name and a caller; raises PermissionDenied, TooMuch."""
 
+_IDENTIFY: Final[ContextVar[Callable[[], object]]] = ContextVar("identify", default=object)
+
+
+def is_revoked() -> bool:
+    """Whether the credentials of the current request have been removed since it began."""
+    try:
+        _IDENTIFY.get()()
+    except Rejected:
+        return True
+    return False
+
 
 def auth_middleware(authenticate: Authenticate, authorize: Authorize | None = None) -> Any:
     """Return a middleware that authenticates and rate-limits every request except probes."""
@@ -34,7 +48,9 @@ def auth_middleware(authenticate: Authenticate, authorize: Authorize | None = No
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
         if not is_probe(request.path):
-            caller = authenticate(get_token(request), get_certificate(request))
+            identify = partial(authenticate, get_token(request), get_certificate(request))
+            _IDENTIFY.set(identify)
+            caller = identify()
             if authorize is not None:
                 authorize(PAGE_RPC, caller)
         return await handler(request)

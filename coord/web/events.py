@@ -26,6 +26,7 @@ from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.node.interface import Coordinator
 from coord.web.admission import Admission
+from coord.web.auth import is_revoked
 from coord.web.dashboard_state import DashboardState
 from coord.web.json_api import Call
 
@@ -112,7 +113,7 @@ class EventStream:
 
     async def _stream(self, request: web.Request, response: web.StreamResponse) -> None:
         sent_version = 0
-        while not self._closed:
+        while not (self._closed or is_revoked()):
             state = self._state
             if state.version == sent_version:
                 message = await _wait_or_keepalive(self._published)

@@ -202,6 +202,7 @@ _BY_CODE: dict[grpc.StatusCode, type[CoordError]] = {
     grpc.StatusCode.RESOURCE_EXHAUSTED: TooMuch,
 }
 """For errors without coord's ErrorInfo, which come from gRPC itself or from a proxy."""
+_TOO_LARGE = ("SERVER: Received message larger than max", "received metadata size exceeds")
 
 
 def _is_cancelled() -> bool:
@@ -229,8 +230,12 @@ def error_of(rpc_error: grpc.aio.AioRpcError, *, changing: bool = False) -> Coor
             for detail in status_pb2.Status.FromString(value).details:
                 info = error_details_pb2.ErrorInfo()
                 if detail.Unpack(info) and info.domain == "coord":
+                    if BY_REASON.get(info.reason) is TooMuch and "size" in info.metadata:
+                        return InvalidArgument(details, **info.metadata)  # No retry can succeed.
                     error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
                     return correct_legacy_error(error) if changing else error
+    if details.startswith(_TOO_LARGE):
+        return InvalidArgument(f"the request is too large ({details})")
     never_sent = was_never_sent(details)
     if cause := connection_cause(details):
         details = f"{cause} ({details})"

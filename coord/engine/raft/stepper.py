@@ -149,6 +149,7 @@ class Stepper(ABC):
                 f"a command of {len(command)} bytes is above the limit of "
                 f"{self._settings.max_command_bytes}",
                 limit=self._settings.max_command_bytes,
+                size=len(command),
             )
         if len(self._proposals) >= PROPOSALS_MAX:
             raise TooMuch(f"{PROPOSALS_MAX} commands are already queued: try again later")

@@ -6,6 +6,7 @@ cluster as a node and change anything. Other callers get the role of their [[acc
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum
@@ -176,7 +177,7 @@ class Authorizer:
         self._nodes = frozenset(nodes)
 
     def set_access(self, entries: Collection[Access]) -> None:
-        """Replaces the access entries, effective from the next call. Open streams stay open."""
+        """Replaces the access entries, effective from the next call."""
         self._callers = {
             entry.name: Caller(entry.name, entry.role, frozenset(entry.groups)) for entry in entries
         }
@@ -190,10 +191,15 @@ class Authorizer:
 
     # ---- authentication ----
 
-    def check_connection(self, context: Context) -> None:
-        """Raises Unavailable, as a failed handshake would, if the CA that the connection was
-        accepted with has been removed since."""
-        self._check_chain(_chain_in(context.auth_context()))
+    def check_stream(self, context: Context, caller: Caller | None) -> None:
+        """Raises Unavailable, as a failed handshake would, if the connection's CA has been removed,
+        or if its credentials no longer stand for `caller`."""
+        properties = context.auth_context()
+        self._check_chain(_chain_in(properties))
+        with suppress(Unauthenticated, PermissionDenied):
+            if self._insecure or caller is None or self._from_call(context, properties) == caller:
+                return
+        raise Unavailable("the access rules for this caller have changed; connect again")
 
     def _check_chain(self, chain: bytes) -> None:
         if chain and self.has_removed_ca and self.has_removed_ca(chain):
@@ -203,7 +209,7 @@ class Authorizer:
             )
 
     def authenticate(self, context: Context, *, is_stream: bool = False) -> Caller:
-        """Raises Unauthenticated, PermissionDenied, or as `check_connection`."""
+        """Raises Unauthenticated, PermissionDenied, or Unavailable for a removed CA."""
         if self._insecure:
             return Caller()
         properties = context.auth_context()

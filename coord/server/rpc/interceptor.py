@@ -33,6 +33,7 @@ from coord.server.rpc.auth import (
     CALLER,
     RPC_PERMISSIONS,
     Authorizer,
+    Caller,
     Permission,
     max_request_bytes,
 )
@@ -98,7 +99,7 @@ class Interceptor:
         """Those whose handler has not returned."""
         self._streams: set[asyncio.Task[Any]] = set()
         """Open Session, Watch, health and reflection streams."""
-        self._open_streams: dict[asyncio.Task[Any], tuple[_Method, Context]] = {}
+        self._open_streams: dict[asyncio.Task[Any], tuple[_Method, Context, Caller | None]] = {}
         self._ended: dict[asyncio.Task[Any], Unavailable] = {}
         """Streams that `_end_stream` has cancelled, with the status to send."""
 
@@ -140,24 +141,25 @@ class Interceptor:
         await _cancel_calls(self._streams)
 
     async def end_untrusted_streams(self) -> None:
-        """Ends the streams whose client certificate depends on a removed CA."""
-        for task, (_, context) in list(self._open_streams.items()):
+        """Ends the streams whose CA was removed, or whose caller's rights have changed. Their
+        clients connect again, and are then admitted or refused like any other."""
+        for task, (_, context, caller) in list(self._open_streams.items()):
             await asyncio.sleep(0)  # Each check may verify signatures.
             try:
                 if task in self._open_streams:
-                    self._authorizer.check_connection(context)
+                    self._authorizer.check_stream(context, caller)
             except Unavailable as error:
                 self._end_stream(task, error)
 
     def end_sessions(self, error: Unavailable, keep: Container[asyncio.Task[Any]] = ()) -> None:
         """Ends the Session streams, except those whose tasks are in `keep`."""
-        for task, (method, _) in self._open_streams.items():
+        for task, (method, *_) in self._open_streams.items():
             if method.request_type is member_pb2.SessionRequest and task not in keep:
                 self._end_stream(task, error)
 
     def end_calls(self, error: Unavailable, keep: Container[asyncio.Task[Any]] = ()) -> None:
         """As `end_sessions`, but also ends Watch streams, and changes with OutcomeUnknown."""
-        for task, (method, _) in self._open_streams.items():
+        for task, (method, *_) in self._open_streams.items():
             if not method.public and task not in keep:
                 self._end_stream(task, error)
         for task in self._running_changes:
@@ -208,6 +210,7 @@ class Interceptor:
                 await self._coordinator.read_barrier(timeout_ms=IDENTITY_WAIT_MS)
                 if not self._check_cluster(context):
                     raise foreign_error()
+                self._authorizer.check_stream(context, CALLER.get())
             if not method.streams_responses:
                 return await self._unary(method, client, context)
             await self._serve_stream(method, client, context)
@@ -288,7 +291,7 @@ class Interceptor:
         if not method.public:
             self._check_progress()
         task = _track_current_task(self._streams)
-        self._open_streams[task] = (method, context)
+        self._open_streams[task] = (method, context, None if method.public else CALLER.get())
         try:
             if method.streams_requests and not method.public:
                 await method.serve(client, context)
@@ -377,7 +380,9 @@ class Interceptor:
         if not isinstance(raw, bytes):
             return None
         if len(raw) > (limit := LARGE_BYTES if method.public else max_request_bytes(method.path)):
-            raise TooMuch(f"a request of this kind has at most {limit} bytes", limit=limit)
+            raise TooMuch(
+                f"a request of this kind has at most {limit} bytes", limit=limit, size=len(raw)
+            )
         return raw
 
     def _parse(self, method: _Method, raw: bytes) -> Message:

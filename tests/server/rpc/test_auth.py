@@ -7,10 +7,11 @@ import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, member_pb2, member_pb2_grpc
+from coord.client.transport.channel import error_of
 from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import TlsIdentity
-from coord.errors import TooMuch
+from coord.errors import InvalidArgument, TooMuch
 from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
 from tests.support.server.calls import code
@@ -149,6 +150,11 @@ async def test_an_oversized_request_is_refused(serving: Any) -> None:
     async with serving() as env:
         request = admin_pb2.PauseRequest(group="payments", reason="x" * 300_000)
         assert await code(env.admin.Pause(request)) is grpc.StatusCode.RESOURCE_EXHAUSTED
+        for size in (300_000, 5_000_000):
+            request.reason = "x" * size
+            with pytest.raises(grpc.aio.AioRpcError) as refusal:
+                await env.admin.Pause(request)
+            assert isinstance(error_of(refusal.value, changing=True), InvalidArgument)
 
 
 def test_calls_are_rate_limited_per_identity(one_node: Any) -> None:
