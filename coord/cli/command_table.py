@@ -10,8 +10,11 @@ import click
 SECTIONS = {
     "Install": {
         "init": "Write the configuration and the certificates of a new cluster.",
-        "service": "Add a program or a database to a cluster's directory.",
+        "service": "Add, remove and maintain the programs and databases of a cluster's directory.",
         "deploy": "Install, change or upgrade the hosts of a cluster's directory, through ssh.",
+        "replace-host": "Install a new machine in place of a lost host.",
+        "recover": "Rebuild a cluster's lost directory from its hosts.",
+        "uninstall": "Stop all services and nodes, and remove coord from the hosts.",
     },
     "Inspect": {
         "status": "Show an overview of the cluster: warnings, nodes and groups.",
@@ -50,7 +53,12 @@ SECTIONS = {
     },
 }
 """As `coordctl --help` lists them, each with the first sentence of its own help."""
-MODULES = {"failover": "switchover", "resume": "pause", "undrain": "drain"}
+MODULES = {
+    "failover": "switchover",
+    "resume": "pause",
+    "undrain": "drain",
+    **dict.fromkeys(("replace-host", "recover", "uninstall"), "hosts"),
+}
 """Every other command is in the module of its own name."""
 
 
@@ -64,5 +72,5 @@ class LazyCommands(UserDict[str, Any]):
         command: click.Command | None = self.data[name]
         if command is None:
             module = import_module(f"coord.cli.commands.{MODULES.get(name, name)}")
-            command = self.data[name] = getattr(module, name)
+            command = self.data[name] = getattr(module, name.replace("-", "_"))
         return command

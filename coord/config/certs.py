@@ -4,6 +4,7 @@ The names in a certificate:
 
     node     DNS name n1, and the hosts of its addresses; peers and clients verify them
     client   URI coord:client:NAME and no DNS name, so it cannot be used as a node's
+    server   the hosts of a database; it cannot be used as a client's
 
 Any other CA works too, as long as it issues certificates with the nodes' names only to the nodes.
 `find_problems` checks whether a certificate is usable.
@@ -12,7 +13,7 @@ Any other CA works too, as long as it issues certificates with the nodes' names 
 import ipaddress
 import os
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Final, Literal
@@ -54,6 +55,7 @@ PREVIOUS: Final = "previous"
 COMMON_NAME_MAX: Final = 64
 BACKDATE: Final = timedelta(hours=1)
 """Certificates are valid from this long before they are issued, to allow for clock skew."""
+_SERVER_ONLY: Final = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
 
 
 def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
@@ -62,14 +64,27 @@ def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> 
     return _write(folder, AUTHORITY, *_new_authority(f"{name} authority", days))[0]
 
 
-def rotate_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
+def rotate_authority(
+    folder: Path, *, name: str = "coord", days: int = 3650, key_lost: bool = False
+) -> Path:
     """Creates a CA that signs from now on, adds it to ca.crt and returns that path. The old CA
-    stays in ca.crt until `retire_authority`, and its files are kept in `PREVIOUS`.
+    stays in ca.crt until `retire_authority`, and its files are kept in `PREVIOUS`. With
+    `key_lost`, there must be no ca.key, and all CAs in ca.crt count as old.
 
     Raises ConfigError if there is no CA, or if the last rotation is not finished.
     """
-    old, old_key = _load_authority(folder)
+    (_archive_without_key if key_lost else _archive_authority)(folder)
     trusted = _load_bundle(folder)
+    # Some TLS libraries cannot tell two CAs with the same subject apart.
+    new, key = _new_authority(f"{name[:34]} authority {current_time():%F %T}", days)
+    # In this order, ca.key always belongs to a certificate in ca.crt.
+    bundle = _write_bundle(folder, [new, *trusted])
+    _replace(folder / f"{AUTHORITY}.key", _key_pem(key), 0o600)
+    return bundle
+
+
+def _archive_authority(folder: Path) -> None:
+    old, old_key = _load_authority(folder)
     if _replaced_authorities(folder):
         raise ConfigError(
             f"the last rotation in {folder} is not finished: renew and install all certificates, "
@@ -78,12 +93,19 @@ def rotate_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> 
     archived = f"{old.serial_number:x}"
     if not (folder / PREVIOUS / f"{archived}.crt").exists():
         _write(folder / PREVIOUS, archived, old, old_key)
-    # Some TLS libraries cannot tell two CAs with the same subject apart.
-    new, key = _new_authority(f"{name[:34]} authority {current_time():%F %T}", days)
-    # In this order, ca.key always belongs to a certificate in ca.crt.
-    bundle = _write_bundle(folder, [new, *trusted])
-    _replace(folder / f"{AUTHORITY}.key", _key_pem(key), 0o600)
-    return bundle
+
+
+def _archive_without_key(folder: Path) -> None:
+    if os.path.lexists(key := folder / f"{AUTHORITY}.key"):
+        raise ConfigError(f"{key} exists: leave out --key-lost, or move that file away")
+    try:
+        trusted = _load_bundle(folder)
+        (folder / PREVIOUS).mkdir(mode=0o700, exist_ok=True)
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{folder} has no usable ca.crt ({error})") from None
+    for old in trusted:
+        pem = old.public_bytes(serialization.Encoding.PEM)
+        _replace(folder / PREVIOUS / f"{old.serial_number:x}.crt", pem, 0o644)
 
 
 def retire_authority(folder: Path) -> Path:
@@ -154,14 +176,14 @@ def issue(
     folder: Path,
     name: str,
     *,
-    kind: Literal["node", "client"] = "node",
+    kind: Literal["node", "client", "server"] = "node",
     hosts: Iterable[str] = (),
     days: int = 825,
 ) -> tuple[Path, Path]:
     """Creates NAME.crt and NAME.key, signed by the CA in `folder`, and returns their paths.
 
-    `hosts` are the IP addresses or DNS names of a node. Raises ConfigError if there is no CA, the
-    name is invalid, or the files exist.
+    `hosts` are the IP addresses or DNS names of a node or server. Raises ConfigError if there is no
+    CA, the name is invalid, or the files exist.
     """
     if not NAME.fullmatch(name) or name == AUTHORITY:
         raise ConfigError(f"'{name}' cannot name a certificate: {NAME_RULE}, and not '{AUTHORITY}'")
@@ -178,7 +200,10 @@ def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
     except (OSError, ValueError):
         raise ConfigError(f"there is no certificate {file} to renew") from None
     hosts = host_names(old)
-    certificate, key = _sign(folder, name, "node" if hosts else "client", hosts, days)
+    kind = "node" if hosts else "client"
+    if _SERVER_ONLY in (one.value for one in old.extensions) and name not in hosts:
+        kind = "server"
+    certificate, key = _sign(folder, name, kind, hosts, days)
     new = _write(folder, f"{name}.new", certificate, key)
     # A reader between the two renames sees a mismatched key, and retries.
     for path, suffix in zip(reversed(new), ("key", "crt"), strict=True):
@@ -196,6 +221,8 @@ def _sign(
     if kind == "node":
         purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
         names = [_host(host) for host in dict.fromkeys((name, *hosts))]
+    elif kind == "server":
+        purposes, names = [*_SERVER_ONLY], [*map(_host, dict.fromkeys(hosts))]
     certificate = (
         _builder(_subject(name), issuer.subject, key.public_key(), days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -223,9 +250,11 @@ def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePri
             (folder / f"{AUTHORITY}.key").read_bytes(), password=None
         )
     except (OSError, ValueError, TypeError) as error:
+        remedy = "create one with `coordctl certs init`"
+        if os.path.exists(folder / f"{AUTHORITY}.crt"):
+            remedy = "restore ca.key, or if it is lost, run `coordctl certs rotate --key-lost`"
         raise ConfigError(
-            f"{folder} has no usable certificate authority ({error}); create one with "
-            f"`coordctl certs init`"
+            f"{folder} has no usable certificate authority ({error}); {remedy}"
         ) from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ConfigError(
@@ -291,9 +320,12 @@ def _write(
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         # Write the key first, so that a certificate never exists without it. Create it with its
         # final mode, so that other users can never read it.
-        for path, mode, data in ((paths[1], 0o600, secret), (paths[0], 0o644, public)):
-            with os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb") as file:
-                file.write(data)
+        with ExitStack() as undo:
+            for path, mode, data in ((paths[1], 0o600, secret), (paths[0], 0o644, public)):
+                with open(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb") as file:
+                    undo.callback(path.unlink)
+                    file.write(data)
+            undo.pop_all()
     except FileExistsError as error:
         raise ConfigError(
             f"{error.filename} already exists; to replace it, move it away first"

@@ -36,6 +36,10 @@ class HostChanges:
         self._wheels = wheels
         self._placed: set[File] = set()
 
+    @property
+    def version(self) -> str:
+        return self._package.version
+
     def install_packages(self) -> None:
         self._connection.call("install_packages", *self.plan.packages)
         units = self.plan.host.units
@@ -43,6 +47,11 @@ class HostChanges:
         if problems := [problem for unit in units for problem in missing_programs(unit, survey)]:
             raise HostError(f"{self.name}: {problems[0]}")
         self.plan.packages = []
+
+    def mask_services(self) -> None:
+        if self.plan.masks:
+            self._connection.call("mask", *self.plan.masks)
+        self.plan.masks = []
 
     def create_users(self) -> None:
         options = ("--system", "--user-group", "--shell", "/usr/sbin/nologin")
@@ -57,7 +66,14 @@ class HostChanges:
                 self.set_pending(
                     step, max(step.pending, min(step.action, upgrade_action(step.unit)))
                 )
-        command = ["deploy/setup-debian", "--no-node", "--package", self._package.wheel_name]
+        # The script's folder may be mounted with noexec.
+        command = [
+            "bash",
+            "deploy/setup-debian",
+            "--no-node",
+            "--package",
+            self._package.wheel_name,
+        ]
         command += ["--wheels", "wheels"] if self._wheels else []
         for database in self.plan.install.split()[1:]:
             command += ["--database", database]
@@ -100,16 +116,26 @@ class HostChanges:
         if step.enable:
             self.systemctl("enable", unit)
 
+    def undo(self, step: Step) -> None:
+        """Puts back the files that `apply` has changed. A new member keeps its files."""
+        if step.enable:
+            return
+        self.set_pending(step, Action.RESTART)
+        self._connection.call("restore", *(file.path for file in step.write), *step.remove)
+
     def reload_agent(self, unit: Unit) -> None:
         self._run(AGENT, "--config", main_file(unit), "reload")
 
     def replace_tls_files(self, step: Step, *files: File) -> None:
-        """Agents and routers notice the new files by themselves."""
-        before, reloads = step.pending, step.unit.kind == "node" and step.running
+        """Agents and routers notice the new files by themselves, but a database does not."""
+        before, is_node = step.pending, step.unit.kind == "node"
+        reloads = step.running and (is_node or bool(step.unit.data))
         self.set_pending(step, max(before, Action.RELOAD) if reloads else before)
         self._place([file for file in files if file not in self._placed])
-        if reloads:
+        if reloads and is_node:
             self.systemctl("reload", step.unit)
+        elif reloads:
+            self.reload_agent(step.unit)
         self.set_pending(step, before)
 
     def restart(self, step: Step) -> None:

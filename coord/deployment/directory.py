@@ -99,11 +99,11 @@ def _node_unit(directory: Path, config: Config, node: NodeConfig, guard: keys.Ke
         for path, content in contents.items():
             guard.check(path, content, own=cert if path in paths[1:] else b"")
     files = (
-        File(f"/etc/coord/{path.relative_to(directory)}", content)
+        File(f"/etc/coord/{path.relative_to(directory)}", content, source=path)
         for path, content in contents.items()
     )
     ports = dict.fromkeys(node.listen_address(port)[1] for port in node.ports)
-    return Unit("node", node.name, tuple(files), ports=tuple(ports))
+    return Unit("node", node.name, tuple(files), ports=tuple(ports), address=node.api)
 
 
 def _conflicts(hosts: tuple[Host, ...]) -> Iterator[str]:

@@ -1,12 +1,18 @@
-"""Adds to a cluster's directory, and undoes the additions if anything fails."""
+"""Changes a cluster's directory, and undoes the changes if anything fails."""
 
 import json
 import os
+import re
+import shutil
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
+import tomlkit
+
+from coord.config.load import read_text
 from coord.errors import ConfigError
 from coord.system.files import write_atomically
 
@@ -42,14 +48,41 @@ class Edits:
             file.write(text.encode())
 
     def append(self, path: Path, text: str) -> None:
-        """Keeps the file's text, line endings and mode, and a link to it."""
+        old = path.read_bytes().decode(errors="surrogateescape")
+        self.replace(path, old + "\n" * (not old.endswith("\n")) + text)
+
+    def replace(self, path: Path, text: str) -> None:
+        """Keeps the file's line endings and mode, and a link to it."""
         path = path.resolve()
         old, mode = path.read_bytes(), stat.S_IMODE(path.stat().st_mode)
-        added = text.encode() if old.endswith(b"\n") else f"\n{text}".encode()
+        new = text.encode(errors="surrogateescape")
         if b"\r\n" in old:
-            added = added.replace(b"\n", b"\r\n")
-        write_atomically(path, old + added, mode=mode, shared_directory=True)
+            new = re.sub(rb"\r?\n", b"\r\n", new)
+        write_atomically(path, new, mode=mode, shared_directory=True)
         self._undo.callback(write_atomically, path, old, mode=mode, shared_directory=True)
+
+    @contextmanager
+    def document(self, path: Path) -> Iterator[Any]:
+        """A valid TOML file, to be changed like a dict. Its comments are kept."""
+        document = tomlkit.parse(read_text(path))
+        before = document.unwrap()
+        yield document
+        if document.unwrap() != before:
+            self.replace(path, tomlkit.dumps(document))
+
+    def vacate(self, *paths: Path) -> None:
+        """Like `reserve`, for files that may exist."""
+        for path in filter(Path.exists, paths):
+            old, mode = path.read_bytes(), stat.S_IMODE(path.stat().st_mode)
+            path.unlink()
+            self._undo.callback(write_atomically, path, old, mode=mode, shared_directory=True)
+        self.reserve(*paths)
+
+    def move(self, path: Path, folder: Path) -> None:
+        """Does nothing if there is no such file or folder."""
+        if os.path.lexists(path):
+            self.folder(folder)
+            self._undo.callback(shutil.move, shutil.move(path, folder), path)
 
 
 @contextmanager

@@ -16,15 +16,17 @@ from coord.deployment.layout import (
     ROUTER_KEYS,
     SERVICE_NAME,
     SERVICE_NAME_RULE,
+    UNPINNED,
 )
 from coord.errors import ConfigError
+from coord.net.addresses import parse_ip
 
 SSH_USER: Final = r"\w[\w.@-]*"
 _NAME: Final = r"\w[\w.-]*"
 _IPV6: Final = r"[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*"
 _DESTINATION: Final = re.compile(
     rf"(?:{SSH_USER}@)?({_NAME}|{_IPV6})"
-    rf"|ssh://(?:{SSH_USER}@)?(?:({_NAME})|\[({_IPV6})\])(?::\d{{1,5}})?",
+    rf"|ssh://(?:{_NAME}@)?(?:({_NAME})|\[({_IPV6})\])(?::(?P<port>\d{{1,5}}))?",
     re.ASCII,
 )
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9+.-]*[a-z0-9+]")
@@ -38,6 +40,7 @@ class Service:
     routers: tuple[str, ...]
     """Each of the hosts also runs these routers, named by their files."""
     packages: tuple[str, ...]
+    version: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +53,11 @@ class Inventory:
 def destination_host(ssh: str) -> str:
     """The host in a destination for ssh. Empty if the destination is invalid."""
     match = _DESTINATION.fullmatch(ssh)
-    return next(filter(None, match.groups())) if match else ""
+    if match is None or not 0 < int(match["port"] or 22) < 1 << 16:
+        return ""
+    host = next(filter(None, match.groups()))
+    # To ssh, 10.0.0.010 is 10.0.0.8, and 10.1 is 10.0.0.1.
+    return "" if re.fullmatch(r"[0-9]+\.[0-9.]*", host) and not parse_ip(host) else host
 
 
 def find(directory: Path) -> Path:
@@ -112,7 +119,10 @@ def _read_service(table: Table, known_hosts: dict[str, str]) -> Service:
         hosts=table.texts("hosts"),
         routers=tuple(file for key, file in ROUTER_KEYS.items() if table.flag(key, False)),
         packages=table.texts("packages"),
+        version=table.text("version"),
     )
+    if not re.fullmatch(rf"|{UNPINNED}|[0-9]+(\.[0-9]+)?", service.version):
+        table.error("version", f'must be a major version such as "17" or "11.8", or "{UNPINNED}"')
     if not SERVICE_NAME.fullmatch(service.name):
         table.error("name", f"must be {SERVICE_NAME_RULE}")
     if not service.hosts:

@@ -16,6 +16,7 @@ from coord.config import Config
 from coord.config.certs import PREVIOUS
 from coord.config.chains import longest_lived_path, parse
 from coord.config.schema import path_for_node
+from coord.deployment.git import PRIVATE_KEY
 from coord.errors import ConfigError, InvalidArgument
 
 _PEM: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----[^-]*-----END \1-----")
@@ -57,6 +58,7 @@ class KeyGuard:
             folder = security.ca.parent
             paths += [security.ca, *(folder / PREVIOUS).glob("*.crt")]
             paths += [folder / f"{rule.name}.crt" for rule in security.access]
+            paths += folder.glob("*.database@*.crt")
             paths += [path_for_node(security.cert, node.name) for node in config.nodes]
         self._owners = [
             (key, path)
@@ -78,7 +80,7 @@ class KeyGuard:
                 )
         if path.suffix in (".p12", ".pfx"):
             raise ConfigError(f"{path} may contain a key of the cluster: use PEM files instead")
-        if shared and (found or re.search(rb"(?m)^-----BEGIN .*PRIVATE KEY-----", content)):
+        if shared and (found or PRIVATE_KEY.search(content)):
             raise ConfigError(
                 f"{path} contains a private key, and would be copied to all hosts of the service: "
                 f"move it to hosts/HOST/ for each host that needs it"

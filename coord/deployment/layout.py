@@ -16,13 +16,21 @@ HOSTS: Final = "hosts"
 """In a service's folder: has a folder for each host."""
 DROP_INS: Final = {"agent": "agent.d", "router": "router.d"}
 """In a service's folder, by the kind of unit."""
+DATABASES: Final = ("postgres", "mariadb", "mysql")
+UNPINNED: Final = "auto"
+"""As a service's version in deploy.toml: the next deployment writes the hosts' version there."""
 
+SECRET_NAME: Final = re.compile(
+    r"(?i)(passw(or)?d|secret|token|(api|secret|access).?key)(=|$)|://[^/\s]*:\S*@"
+)
+"""An option, variable or URL that looks as if it held a secret."""
 HOST_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 HOST_NAME_RULE: Final = "1 to 63 letters, digits or . _ -, the first a letter or digit"
-SERVICE_NAME: Final = re.compile(r"(?!(?:agent|router)$)[a-z][a-z0-9_-]{0,25}")
-"""A user's name has at most 32 characters, and the units use /var/lib/coord-{agent,router}."""
+SERVICE_NAME: Final = re.compile(r"(?!(?:agent|router|deploy)$)[a-z][a-z0-9_-]{0,25}")
+"""A user's name has at most 32 characters, and coord uses /var/lib/coord-{agent,router,deploy}."""
 SERVICE_NAME_RULE: Final = (
-    "1 to 26 lower-case letters, digits, _ or -, the first a letter, and not 'agent' or 'router'"
+    "1 to 26 lower-case letters, digits, _ or -, the first a letter, "
+    "and not agent, router or deploy"
 )
 
 
@@ -54,6 +62,14 @@ class ServicePaths:
         """The paths on a host, by their key in an agent's file."""
         names = {"ca": "ca.crt", "cert": "member.crt", "key": "member.key"}
         return {key: f"{self.etc}/{name}" for key, name in names.items()}
+
+    @property
+    def server(self) -> dict[str, str]:
+        """The paths of a database server's certificate and key on a host."""
+        return {"cert": f"{self.etc}/database.crt", "key": f"{self.etc}/database.key"}
+
+    def server_identity(self, host: str) -> str:
+        return f"{self.name}.database@{host}"
 
     def router_instance(self, file: str) -> str:
         """Of the systemd unit that reads this file. No service has a dot in its name."""

@@ -16,9 +16,10 @@ class File:
     group: str = "coord"
     """A folder that is created for the file gets this group and the mode 0750, unless the group is
     root."""
-    needs: Literal["reload", "restart"] = "reload"
+    needs: Literal["reload", "restart"] = field(default="reload", compare=False)
     """What puts a change into effect in a running unit. For cluster.toml and an agent's file, the
     changed keys can call for a restart too."""
+    source: Path | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,17 @@ class Unit:
     """Programs that must exist on the host once the packages are installed."""
     ports: tuple[int, ...] = ()
     """The TCP ports on which the unit will listen, as far as they are known."""
+    address: str = ""
+    virtual_ip: str = ""
+    data: str = ""
+    version: str = ""
+    """The major version of an agent's database, or UNPINNED."""
+    idle_standbys: bool = False
+    """The program runs only on the primary, so only a switchover shows whether it works."""
+    options: tuple[str, ...] = field(default=(), repr=False)
+    """A router's command line."""
+    options_at: str = ""
+    """Its file and line."""
 
     @property
     def name(self) -> str:
@@ -62,6 +74,12 @@ class Host:
 class Deployment:
     directory: Path
     hosts: tuple[Host, ...]
+
+    def units(self, instance: str, kind: str) -> dict[Host, Unit]:
+        pairs = ((host, unit) for host in self.hosts for unit in host.units)
+        return {
+            host: unit for host, unit in pairs if (unit.instance, unit.kind) == (instance, kind)
+        }
 
     @property
     def config_path(self) -> Path:

@@ -9,6 +9,8 @@ from coord.config import load as load_config
 from coord.config.load import NODES_MAX
 from coord.deployment.directory import load
 from coord.deployment.edits import all_or_nothing, refuse_existing, toml
+from coord.deployment.git import IGNORED
+from coord.deployment.history import HEADING, HISTORY_FILE
 from coord.deployment.layout import CERTS, CLUSTER_FILE, DEPLOY_FILE, HOST_NAME, HOST_NAME_RULE
 from coord.deployment.new_host import NewHost, parse_host
 from coord.errors import ConfigError
@@ -17,12 +19,6 @@ from coord.system import SystemRandomSource
 
 ADMIN: Final = "admin"
 PORTS: Final = {"peer": 7001, "api": 7101, "http": 7201}
-
-_IGNORED: Final = """\
-# Private keys. Back them up in a safe place. A service's folder lists its own secrets.
-*.key
-*.p12
-"""
 
 _CLUSTER: Final = """\
 # The nodes read this file as /etc/coord/cluster.toml, and coordctl reads it here.
@@ -65,7 +61,8 @@ def create_cluster(directory: Path, name: str, destinations: Sequence[str]) -> l
         refuse_existing(directory / entry)
     folder = directory / CERTS
     with all_or_nothing() as edits:
-        edits.create(directory / ".gitignore", _IGNORED)
+        edits.create(directory / ".gitignore", IGNORED)
+        edits.create(directory / HISTORY_FILE, HEADING)
         edits.folder(folder, 0o700)
         for owner in (certs.AUTHORITY, ADMIN, *(host.name for host in hosts)):
             edits.reserve(folder / f"{owner}.crt", folder / f"{owner}.key")

@@ -12,6 +12,7 @@ from coord.config import Config, certs
 from coord.config import load as load_config
 from coord.deployment import inventory
 from coord.deployment import service_texts as texts
+from coord.deployment.database_tls import DatabaseTls
 from coord.deployment.directory import load, node_hosts
 from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.layout import (
@@ -21,6 +22,7 @@ from coord.deployment.layout import (
     DEPLOY_FILE,
     DROP_INS,
     HOSTS,
+    SECRET_NAME,
     SERVICE_NAME,
     SERVICE_NAME_RULE,
 )
@@ -47,6 +49,9 @@ def add_service(
             raise ConfigError("MySQL cannot clone from an IPv6 address: give the hosts DNS names")
         _write_folder(edits, directory, config, service, addresses)
         hosts = list(addresses)
+        listed = inventory.Service(service.name, tuple(hosts), (), ())
+        for step in DatabaseTls(directory, listed).remaining_steps():
+            step(edits)
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
         sections = [*(host.section for host in new_hosts), texts.deploy_section(service, hosts)]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
@@ -146,7 +151,7 @@ def _write_folder(
     folder = directory / service.paths.source
     endpoints = [node.api for node in config.nodes]
     if secrets := texts.secret_files(service):
-        edits.create(folder / ".gitignore", "".join(f"/{name}\n" for name in secrets))
+        edits.create(folder / ".gitignore", texts.IGNORED_SECRETS)
     for name, text in secrets.items():
         edits.create(folder / name, text, secret=True)
     edits.create(folder / DROP_INS["agent"] / "service.conf", texts.agent_drop_in(service))
@@ -172,6 +177,10 @@ def _warnings(service: NewService, addresses: dict[str, str]) -> Iterator[str]:
             "mostly without an error: SET, advisory locks, temporary tables, LISTEN and, on Debian "
             "12, prepared statements. Use it only for programs that are written for that"
         )
+    if service.database in ("mariadb", "mysql") and not (service.router or service.virtual_ip):
+        yield "without --router or --virtual-ip, clients have no address that follows the primary"
+    if any(SECRET_NAME.search(word) for word in service.command[1:]):
+        yield "other accounts on a host can read a program's arguments: put secrets into a file"
     if service.database == "mysql":
         yield (
             "Debian has no package of MySQL: before you deploy, install the server and client of "

@@ -12,6 +12,8 @@ from typing import Any
 from coord.config import Config
 from coord.config.document import RELOADED_KEYS, machine_settings, node_settings
 from coord.config.load import parse
+from coord.deployment import host_checks
+from coord.deployment.layout import DATABASES
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.package import Package
 from coord.deployment.survey import (
@@ -25,12 +27,7 @@ from coord.deployment.survey import (
 )
 from coord.errors import ConfigError
 
-FREE_MIB = 500
-"""For Debian's Python and coord's own environment."""
-CLOCK_OFFSET_MAX_S = 1800
-"""A new certificate is valid from an hour ago."""
 CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
-DATABASES = ("postgres", "mariadb", "mysql")
 AGENT_KEYS_FIXED = (
     ("member", "group"),
     ("member", "id"),
@@ -95,10 +92,20 @@ class HostPlan:
     """For every unit, also if it needs nothing."""
     notes: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
+    masks: list[str] = field(default_factory=list)
+    """Services of the distribution that would take a unit's port."""
+    revoked: set[str] = field(default_factory=set)
+    """The names of the access rules that the host's node loses."""
+
+    @property
+    def changes_files(self) -> bool:
+        return any(s.write or s.remove or s.trust_first or s.trust_last for s in self.steps)
 
     def describe(self, version: str) -> Iterator[str]:
         if self.packages:
             yield f"install the packages {', '.join(self.packages)}"
+        for service in self.masks:
+            yield f"mask {service}, so that no upgrade of its package starts it"
         for user in self.users:
             yield f"create the user {user}"
         if self.install:
@@ -124,7 +131,7 @@ class HostPlan:
 def plan_host(
     host: Host, survey: Survey, package: Package, cluster_id: str, now_s: int
 ) -> HostPlan:
-    plan = HostPlan(host, problems=list(_check_system(survey, now_s)))
+    plan = HostPlan(host, problems=list(host_checks.check_system(survey, now_s)))
     wanted = dict.fromkeys((VENV_PACKAGE, *(name for u in host.units for name in u.packages)))
     plan.packages = [name for name in wanted if survey.get("package", name) != "installed"]
     users = dict.fromkeys(unit.user for unit in host.units if unit.user)
@@ -135,32 +142,36 @@ def plan_host(
     missing = {unit.database for unit in host.units if unit.database} - set(databases)
     if upgrade or missing:
         plan.install = " ".join([package.digest, *sorted({*databases, *missing})])
-        plan.problems += _check_installation(survey, package)
+        plan.problems += host_checks.check_installation(survey, package)
     current = _parse_cluster(survey.get("text", CLUSTER_FILE))
     plan.new_node = current is None and any(unit.kind == "node" for unit in host.units)
-    if current is None and survey.get("text", CLUSTER_FILE):
-        plan.problems.append(
-            f"its {CLUSTER_FILE} is invalid, so its cluster and its data directory are unknown; "
-            f"correct that file, or remove it if the directory's file has the same id and dir"
-        )
-    elif current and current.cluster.id != cluster_id:
-        plan.problems.append(
-            f"it belongs to the cluster with the id '{current.cluster.id}', according to "
-            f"{CLUSTER_FILE}; if that is this cluster after a restore, put the id into the "
-            f"directory's cluster.toml, and otherwise correct deploy.toml"
-        )
+    plan.problems += check_cluster(survey, cluster_id)
 
     for unit in (*host.units, *_other_units(plan, survey)):
         step = _plan_unit(host, unit, survey)
         if upgrade and step.running:
             step.action = max(step.action, upgrade_action(unit))
-            if unit.kind != "node":
-                plan.notes.append(
-                    f"{'some processes of ' * (unit.kind == 'agent')}{unit.name} will run the old "
-                    f"version until you restart it"
-                )
+        outdated = upgrade or survey.get("outdated", unit.name)
+        if outdated and step.running and step.action < Action.RESTART:
+            plan.notes.append(
+                f"{'some processes of ' * (unit.kind == 'agent')}{unit.name} will run the old "
+                f"version until you restart it"
+            )
+        if current and unit.kind == "node" and (new := _parse_cluster(_wanted_text(unit))):
+            old, kept = ({rule.name for rule in one.security.access} for one in (current, new))
+            plan.revoked = old - kept
+        plan.masks += host_checks.services_to_mask(unit, survey, plan.packages)
+        plan.notes += host_checks.exposures(unit)
+        # A host that has the service already may be in the middle of an upgrade.
+        is_new = not survey.get("text", main_file(unit)) or unit.database == "postgres"
+        (plan.problems if is_new else plan.notes).extend(host_checks.check_version(unit, survey))
         plan.steps.append(step)
         plan.problems += _check_unit(step, survey, installs=bool(plan.packages))
+    if not any(step.running for step in plan.steps):
+        plan.problems += (
+            f"it cannot resolve {name}; use an address that all hosts know, and no alias of ssh"
+            for name in survey.facts.get("unresolved", {})
+        )
     return plan
 
 
@@ -202,7 +213,12 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
     wanted = {file.path for other in host.units for file in other.files}
     step.remove = sorted(set(survey.get("written", unit.name).splitlines()) - wanted)
     needs = [_action_for(unit, file, survey) for file in step.write]
-    needs += [Action.RESTART for path in step.remove if path.startswith("/etc/systemd/")]
+    is_program, old = (
+        unit.kind == "agent" and not unit.database,
+        survey.get("text", main_file(unit)),
+    )
+    if any(p.startswith("/etc/systemd/") or (is_program and p not in old) for p in step.remove):
+        needs.append(Action.RESTART)
     step.action = max([pending, *needs])
     return step
 
@@ -231,7 +247,9 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
     if file.path != main_file(unit):
         return Action.RELOAD
     if unit.kind == "agent":
-        return Action.RECONFIGURE
+        # The primary keeps its old command until another member has served with the new one.
+        is_new = _changed_agent_keys(unit, survey, [("process", "command")])
+        return Action.RESTART if is_new else Action.RECONFIGURE
     changed = _changed_node_keys(unit, survey)
     return Action.RELOAD if changed is not None and changed <= RELOADED_KEYS else Action.RESTART
 
@@ -244,7 +262,9 @@ def _parse_cluster(text: str) -> Config | None:
 
 
 def _wanted_text(unit: Unit) -> str:
-    return next((f.content.decode() for f in unit.files if f.path == main_file(unit)), "")
+    return next(
+        (f.content.decode("utf-8-sig") for f in unit.files if f.path == main_file(unit)), ""
+    )
 
 
 def _changed_node_keys(unit: Unit, survey: Survey) -> set[str] | None:
@@ -260,33 +280,19 @@ def _changed_node_keys(unit: Unit, survey: Survey) -> set[str] | None:
 # ---- checks ----
 
 
-def _check_system(survey: Survey, now_s: int) -> Iterator[str]:
-    system, *rest = survey.get("host", "system").split() or ["an unknown system"]
-    release = int(rest[0]) if system == "debian" and rest and rest[0].isdigit() else 12
-    if "debian" not in (system, *rest) or release < 12:
-        yield f"it runs {' '.join([system, *rest[:1]])}; install Debian 12 or newer"
-    if not survey.get("host", "systemd"):
-        yield "systemd is not running there; use a machine that boots with systemd"
-    if abs(offset_s := int(survey.get("host", "time")) - now_s) > CLOCK_OFFSET_MAX_S:
+def check_cluster(survey: Survey, cluster_id: str) -> Iterator[str]:
+    current = _parse_cluster(survey.get("text", CLUSTER_FILE))
+    if current is None and survey.get("text", CLUSTER_FILE):
         yield (
-            f"its clock differs from this machine's by {abs(offset_s) // 60} minutes, so it may "
-            f"reject certificates; set the clock that is wrong"
+            f"its {CLUSTER_FILE} is invalid, so its cluster and its data directory are unknown; "
+            f"correct that file, or remove it if the directory's file has the same id and dir"
         )
-
-
-def _check_installation(survey: Survey, package: Package) -> Iterator[str]:
-    installed = survey.get("host", "version").removeprefix("coord-").removesuffix(".dist-info")
-    if _release(installed) > _release(package.version):
+    elif current and current.cluster.id != cluster_id:
         yield (
-            f"it has coord {installed}, and an older release may not open its data; use a coordctl "
-            f"of that version instead of {package.version}"
+            f"it belongs to the cluster with the id '{current.cluster.id}', according to "
+            f"{CLUSTER_FILE}; if that is this cluster after a restore, put the id into the "
+            f"directory's cluster.toml, and otherwise correct deploy.toml"
         )
-    if int(survey.get("host", "free")) < FREE_MIB:
-        yield f"/opt has {survey.get('host', 'free')} MiB free; make {FREE_MIB} MiB available"
-
-
-def _release(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
 def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
@@ -309,8 +315,8 @@ def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
     if unit.kind == "node":
         yield from _check_node(step, survey)
     elif unit.kind == "agent" and step.running and unit.files:
-        keys = _changed_agent_keys(survey.get("text", main_file(unit)), _wanted_text(unit))
-        if keys:
+        fixed = [*AGENT_KEYS_FIXED, *[("member", "address")] * bool(unit.database)]
+        if keys := _changed_agent_keys(unit, survey, fixed):
             yield (
                 f"{', '.join(keys)} cannot change while {unit.name} runs; switch over if it is the "
                 f"primary, stop the service, move its data if needed, and deploy again"
@@ -351,12 +357,11 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
         )
 
 
-def _changed_agent_keys(old_text: str, new_text: str) -> list[str]:
+def _changed_agent_keys(unit: Unit, survey: Survey, keys: list[tuple[str, str]]) -> list[str]:
     try:
-        old, new = tomllib.loads(old_text), tomllib.loads(new_text)
+        old, new = map(tomllib.loads, (survey.get("text", main_file(unit)), _wanted_text(unit)))
     except tomllib.TOMLDecodeError:
         return []
-    keys = [*AGENT_KEYS_FIXED, *[("member", "address")] * bool(old.keys() & DATABASES)]
     return [f"[{key[0]}] {key[1]}" for key in keys if old and _get(old, *key) != _get(new, *key)]
 
 

@@ -16,7 +16,7 @@ fact() {
 
 # Changes nothing. The arguments are pairs of a kind of question and a name.
 survey() {
-  local unit
+  local unit name
   # shellcheck source=/dev/null
   fact host system "$(. /etc/os-release && echo "$ID ${VERSION_ID:-} ${ID_LIKE:-}")"
   fact host time "$(date +%s)"
@@ -25,14 +25,22 @@ survey() {
   fact host listening "$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | grep ' 0A ' || true)"
   [[ -d /run/systemd/system ]] || return 0
   fact host systemd yes
+  for name in deployment origin passwords; do
+    [[ ! -e $state/$name ]] || fact host "$name" "$(cat "$state/$name")"
+  done
+  # After an upgrade of Debian, the former Python's packages are still there.
+  fact host version "$(find /opt/coord/lib -maxdepth 3 -name 'coord-*.dist-info' -printf '%f\n' |
+    sort -V | tail -n 1)"
   if /opt/coord/bin/python -I -c 'import coord' 2>/dev/null; then
-    fact host version "$(basename /opt/coord/lib/python3*/site-packages/coord-*.dist-info)"
     # An installation by hand makes the record outdated.
     [[ /opt/coord/bin/coordd -nt $state/package ]] || fact host package "$(cat "$state/package")"
   fi
   while read -r unit _; do
     set -- "$@" unit "$unit"
   done < <(systemctl list-units --plain --no-legend 'coordd@*' 'coord-agent@*' 'coord-router@*')
+  for unit in "$state"/files/* "$state"/pending/*; do
+    [[ ! -e $unit ]] || set -- "$@" unit "${unit##*/}"
+  done
   while (($#)); do
     case $1 in
       unit)
@@ -40,7 +48,21 @@ survey() {
         fact enabled "$2" "$(systemctl is-enabled -- "$2" 2>/dev/null || true)"
         [[ ! -e $state/pending/$2 ]] || fact pending "$2" "$(cat "$state/pending/$2")"
         [[ ! -e $state/files/$2 ]] || fact written "$2" "$(cat "$state/files/$2")"
+        # systemd creates this link when it starts the unit.
+        fact outdated "$2" "$(find "/run/systemd/units/invocation:$2" ! -newer /opt/coord/bin/coordd)"
         ;;
+      service)
+        # An administrator's own unit cannot be masked.
+        [[ -f /etc/systemd/system/$2.service ]] ||
+          fact service "$2" "$(systemctl is-active -- "$2") $(systemctl is-enabled -- "$2")"
+        ;;
+      mount)
+        name=$2
+        until [[ -e $name ]]; do name=$(dirname "$name"); done
+        fact mount "$2" "$(findmnt --noheadings --output OPTIONS --target "$name" | tail -n 1)"
+        ;;
+      name) getent ahosts -- "$2" >/dev/null || fact unresolved "$2" yes ;;
+      versions) fact versions "$2" "$(versions "$2")" ;;
       file)
         [[ ! -f $2 ]] || fact file "$2" "$(sha256sum <"$2" | cut -c -64) $(stat -L -c '%a %U %G' "$2")"
         ;;
@@ -51,6 +73,20 @@ survey() {
     esac
     shift 2
   done
+}
+
+# The major versions of a database server that are installed, and then those that apt offers.
+versions() {
+  case $1 in
+    postgres)
+      find /usr/lib/postgresql/*/bin/postgres | cut -d / -f 5 | sort -rn
+      apt-cache search --names-only '^postgresql-[0-9]+$' | sed 's/^postgresql-//; s/ .*//' | sort -rn
+      ;;
+    mariadb)
+      apt-cache policy mariadb-server | grep -m 1 -oP '(Installed|Candidate): (\d+:)?\K\d+\.\d+'
+      ;;
+    mysql) mysqld --version | grep -v MariaDB | grep -oP 'Ver \K\d+\.\d+' ;;
+  esac
 }
 
 # Prints lines with a kind of delay and its samples in microseconds. The arguments are the node's
@@ -129,6 +165,7 @@ keep_previous() {
   rm -f "$state/previous$1"
   mkdir -p "$(dirname "$state/previous$1")"
   [[ ! -e $1 ]] || cp -a "$1" "$state/previous$1"
+  [[ ! -e $1 || $1 != *password ]] || record passwords "$(tail -n 99 "$state/passwords"; sha256sum "$1")"
 }
 
 # The arguments are a path, a mode and a group for each of the request's members 0, 1, and so on.
@@ -170,12 +207,69 @@ restore() {
   done
 }
 
+# Keeps package upgrades from starting these services of the distribution.
+mask() {
+  record masked "$(cat "$state/masked" 2>/dev/null; printf '%s\n' "$@")"
+  systemctl mask -- "$@"
+}
+
+# Stops a unit for good.
+stop() {
+  systemctl stop -- "$1"
+  systemctl disable -- "$1"
+  systemctl reset-failed -- "$1" || true
+}
+
+# The arguments are a stopped unit, and files that it may have beside those on record.
+forget() {
+  local paths=() path
+  [[ ! -e $state/files/$1 ]] || mapfile -t paths <"$state/files/$1"
+  for path in "${paths[@]}" "${@:2}"; do rm -f "$path" "$path.coord-new" "$state/previous$path"; done
+  find /etc/coord-* "/etc/systemd/system/$1.d" -type d -empty -delete || true
+  rm -f "$state/files/$1" "$state/pending/$1"
+}
+
+# Deletes folders, but nothing that is mounted below them.
+delete() {
+  local path
+  for path; do
+    [[ ! -d $path ]] || find "$path/" -xdev -mindepth 1 ! -type d -delete
+    find "$path" -xdev -type d -empty -delete || true
+  done
+}
+
+# Removes what setup-debian has installed. Debian's packages, users and files of others stay.
+uninstall() {
+  [[ ! -e $state/masked ]] || xargs systemctl unmask -- <"$state/masked"
+  rm -f /usr/local/bin/{coordd,coordctl,coord-agent} \
+    /etc/systemd/system/{coordd,coord-agent,coord-router}@.service
+  rm -rf /opt/coord /usr/local/lib/coord \
+    "${state:?}"/{deployment,files,masked,new,origin,package,passwords,pending,previous}
+  find /etc/coord "$state" -maxdepth 1 -type d -empty -delete || true
+  systemctl daemon-reload
+}
+
 run() {
   timeout 30m "$@"
 }
 
+# Runs a command on the given number of bytes, which follow the request. Each part of its output is
+# a reply with the status 256, so neither has to fit on the disk.
+stream() {
+  set +e -o pipefail
+  # shellcheck disable=SC2016
+  head -c "$1" <&7 | {
+    "${@:2}" 7<&- 8>&-
+    status=$?
+    cat >/dev/null
+    exit $status
+  } | SHELL=/bin/sh split --bytes=4M --filter='cat >part &&
+    echo "coord-deploy: reply 256 $(stat -c %s part)" && cat part && echo coord-deploy: ready' >&8
+}
+
 # The operation under way ends even if the connection is lost, and holds the lock until then.
 exec 9>/run/coord-deploy.lock
+chmod 600 /run/coord-deploy.lock
 if ! flock --wait 5 9; then
   echo "another coordctl deploy is at work here, or deploy.toml lists this host twice" >&2
   exit 1
@@ -191,8 +285,9 @@ while read -r size; do
   (
     set -e
     cd "$work/request"
+    [[ ${arguments[0]} == stream ]] || exec 7<&- 8>&-
     "${arguments[@]}"
-  ) </dev/null >"$work/output" 2>"$work/errors" 9>&-
+  ) 7<&0 8>&1 </dev/null >"$work/output" 2>"$work/errors" 9>&-
   status=$?
   ((status == 0)) || tail -c 4000 "$work/errors" >>"$work/output"
   rm -rf "$work/request" "$work/tar"

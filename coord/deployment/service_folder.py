@@ -3,11 +3,15 @@
 import os
 import re
 import shlex
+from collections import ChainMap
 from collections.abc import Iterator
+from dataclasses import replace
 from ipaddress import IPv4Address, IPv6Address
 from itertools import pairwise
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final, Literal
+
+import tomlkit
 
 from coord.agent.config.failsafe import ports_of
 from coord.agent.config.load import AgentConfig
@@ -15,7 +19,7 @@ from coord.agent.config.load import load as load_agent
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.mysql.settings import Mariadb, Mysql
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.settings import CheckKind
+from coord.agent.settings import CheckKind, Run
 from coord.agent.virtual_ip.plan import moves_address
 from coord.config import Config
 from coord.config.access import Role, covers
@@ -29,14 +33,19 @@ from coord.deployment.layout import (
     DROP_INS,
     HOSTS,
     ROUTER_KEYS,
+    UNPINNED,
     ServicePaths,
 )
 from coord.deployment.model import File, Unit
 from coord.deployment.package import deploy_files
+from coord.deployment.systemd_files import for_systemd, read_drop_in, read_environment
 from coord.errors import ConfigError
+from coord.router.pgbouncer_config import read_sections
+from coord.router.pgbouncer_users import parse_users
 from coord.router.settings import PROTOCOLS, parse_listen_address
 
 FILE_BYTES_MAX: Final = 16 << 20
+POSTGRES_ROOT: Final = "/usr/lib/postgresql/"
 _FILE_NAME: Final = re.compile(r"\w[\w.@+-]*", re.ASCII)
 _DATABASES: Final[dict[type, Literal["postgres", "mariadb", "mysql"]]] = {
     Postgres: "postgres",
@@ -68,6 +77,9 @@ class ServiceFolder:
         files = self._plain_files(host)
         if agent.tls and str(agent.tls.cert) == self._paths.credentials["cert"]:
             files |= self._credentials(host)
+            server = self._paths.server["cert"]
+            if member.database and server in read_text(path) and server not in files:
+                files |= self._server_credentials(host)
         elif self._config.security.ca:
             ca = self._file(self._config.security.ca, self._paths.credentials["ca"])
             files.setdefault(ca.path, ca)
@@ -106,12 +118,16 @@ class ServiceFolder:
         if database == "mysql" and not re.search(r"(?m)^\s*programs\s*=", read_text(path)):
             programs = ["mysqld", "mysqladmin"]
         ports = [port for *_, port in ports_of(member)] + [one.port for one in agent.routers]
+        main, version = self._file(path, f"/etc/coord/agents/{name}.toml"), self._service.version
+        if database == "postgres" and version not in ("", UNPINNED):
+            packages = [f"{one}-{version}" if one == "postgresql" else one for one in packages]
+            main = _with_programs(main, version)
         return Unit(
             "agent",
             name,
             (
-                self._file(path, f"/etc/coord/agents/{name}.toml"),
-                *files.values(),
+                main,
+                *(files.values() if database else self._program_files(path, member, files)),
                 *self._drop_ins("agent", name, shipped),
             ),
             group=name,
@@ -121,17 +137,41 @@ class ServiceFolder:
             packages=tuple(dict.fromkeys(packages)),
             programs=tuple(program for program in programs if program not in files),
             ports=tuple(dict.fromkeys(filter(None, ports))),
+            address=member.member.address,
+            virtual_ip=next((str(one.address.ip) for one in member.virtual_ips), ""),
+            data=str(member.database.data) if member.database else "",
+            version=version if database else "",
+            idle_standbys=not database and member.program.run == Run.PRIMARY,
         )
+
+    def _program_files(
+        self, path: Path, member: MemberConfig, files: dict[str, File]
+    ) -> Iterator[File]:
+        """The program may have read any file at its start, unless that is named for another use."""
+        settings = (path, *map(path.with_name, self._service.routers))
+        named = [name for file in settings for name in self._references(file)]
+        others = {*named, *self._paths.credentials.values()}
+        for file in files.values():
+            is_argument = any(file.path in word for word in member.program.command)
+            is_read = file.path not in others or (
+                is_argument and file.path not in self._paths.credentials.values()
+            )
+            yield replace(file, needs="restart") if is_read else file
 
     def _router_unit(self, path: Path, files: dict[str, File]) -> Unit:
         name = self._service.name
-        content = self._read(path)
+        self._read(path)
+        variables, content = read_environment(path), for_systemd(read_text(path))
         self._check_references(path, files)
         instance = self._paths.router_instance(path.name)
-        port, options = _read_router_options(path)
-        if (_read_variable(path, "ROUTER_GROUP").strip("\"'") or instance) != name:
+        line, where = variables.get("OPTIONS", ("", str(path)))
+        port, options = _read_router_options(line, where)
+        _check_pool_files(options, files)
+        if variables.get("ROUTER_GROUP", (instance,))[0] != name:
             raise ConfigError(f"{path} needs the line ROUTER_GROUP={name}")
-        settings = File(f"/etc/coord/routers/{instance}.env", content, 0o600, "root", "restart")
+        settings = File(
+            f"/etc/coord/routers/{instance}.env", content, 0o600, "root", "restart", path
+        )
         return Unit(
             "router",
             instance,
@@ -141,6 +181,8 @@ class ServiceFolder:
             user=self._paths.user,
             packages=_router_packages("--auth-file" in options or "--pgbouncer-config" in options),
             ports=(port,),
+            options=tuple(shlex.split(line)),
+            options_at=where,
         )
 
     def _plain_files(self, host: str) -> dict[str, File]:
@@ -184,25 +226,39 @@ class ServiceFolder:
             )
         }
 
+    def _server_credentials(self, host: str) -> dict[str, File]:
+        name = self._paths.server_identity(host)
+        cert, key = (self._directory / CERTS / f"{name}.{end}" for end in ("crt", "key"))
+        if not cert.exists():
+            raise ConfigError(
+                f"there is no {cert}: create it with `coordctl service secure {self._service.name}`"
+            )
+        pairs = zip((cert, key), self._paths.server.values(), strict=True)
+        return {target: self._file(path, target, own=keys.read(cert)) for path, target in pairs}
+
     def _drop_ins(self, kind: str, instance: str, shipped: list[str]) -> Iterator[File]:
         """One of the service's own replaces a shipped one of the same name."""
         folder = self._folder / DROP_INS[kind]
         paths = {name: deploy_files() / "systemd" / "drop-ins" / name for name in shipped}
         paths |= {path.name: path for path in _walk(folder) if path.suffix == ".conf"}
         contents = {name: self._read(path, shared=True) for name, path in paths.items()}
-        if not any(re.search(rb"(?m)^\s*User\s*=", content) for content in contents.values()):
+        settings = ChainMap(*(read_drop_in(paths[name]) for name in sorted(paths, reverse=True)))
+        if not settings.get("User"):
             raise ConfigError(
                 f"{folder} needs a drop-in with User={self._paths.user} and "
                 f"Group={self._paths.user}: the default user can read the node's key"
             )
         target = f"/etc/systemd/system/coord-{kind}@{instance}.service.d"
         for name, content in contents.items():
-            yield File(f"{target}/{name}", content, 0o644, "root", "restart")
+            yield File(f"{target}/{name}", content, 0o644, "root", "restart", paths[name])
+
+    def _references(self, path: Path) -> list[str]:
+        text = re.sub(r"(?m)(^|\s)#.*", "", read_text(path))
+        return re.findall(rf"{re.escape(self._paths.etc)}/[\w.@+/-]+", text)
 
     def _check_references(self, path: Path, files: dict[str, File]) -> None:
         """Files with secrets are not in git, so a fresh clone lacks them."""
-        text = re.sub(r"(?m)(^|\s)#.*", "", read_text(path))
-        for named in re.findall(rf"{re.escape(self._paths.etc)}/[\w.@+/-]+", text):
+        for named in self._references(path):
             if not any(Path(file).is_relative_to(named) for file in files):
                 source = self._folder / Path(named).relative_to(self._paths.etc)
                 raise ConfigError(f"{self._service.name} needs {named}, but there is no {source}")
@@ -210,7 +266,12 @@ class ServiceFolder:
     def _file(self, path: Path, target: str, *, own: bytes = b"", shared: bool = False) -> File:
         content = self._read(path, own=own, shared=shared)
         mode = 0o750 if path.stat().st_mode & 0o100 else 0o640
-        return File(target, content, mode, self._paths.user)
+        if mode & 0o100 and re.match(rb"#![^\n]*\r\n|\xef\xbb\xbf#!", content):
+            raise ConfigError(
+                f"{path}:1: Linux cannot run this script: save it with Unix line endings, and "
+                f"without a byte order mark"
+            )
+        return File(target, content, mode, self._paths.user, source=path)
 
     def _read(self, path: Path, *, own: bytes = b"", shared: bool = False) -> bytes:
         if path.is_file() and path.stat().st_size > FILE_BYTES_MAX:
@@ -241,15 +302,28 @@ def _walk(folder: Path, skipped: tuple[str, ...] = ()) -> Iterator[Path]:
             yield path
 
 
-def _read_variable(path: Path, name: str) -> str:
-    lines = re.findall(rf"(?m)^\s*{name}\s*=(.*)", read_text(path).replace("\\\n", ""))
-    return "".join(lines[-1:]).strip()
+def _with_programs(agent_file: File, version: str) -> File:
+    """Otherwise a member without data would take the newest PostgreSQL of its host."""
+    document: Any = tomlkit.parse(agent_file.content.decode("utf-8-sig"))
+    if str(document["postgres"].get("programs", POSTGRES_ROOT)).startswith(POSTGRES_ROOT):
+        document["postgres"]["programs"] = f"{POSTGRES_ROOT}{version}/bin"
+    return replace(agent_file, content=tomlkit.dumps(document).encode())
 
 
-def _read_router_options(path: Path) -> tuple[int, dict[str, str]]:
+def _check_pool_files(options: dict[str, str], files: dict[str, File]) -> None:
+    users, settings = (
+        files.get(options.get(one, "")) for one in ("--auth-file", "--pgbouncer-config")
+    )
+    if users and (problem := parse_users(users.content)[1]):
+        raise ConfigError(f"{users.source}: {problem}")
+    if settings and settings.source:
+        read_sections(settings.source)
+
+
+def _read_router_options(line: str, where: str) -> tuple[int, dict[str, str]]:
     """The port, and the word that follows each option."""
     try:
-        words = " ".join(shlex.split(_read_variable(path, "OPTIONS"))).replace("=", " ").split()
+        words = " ".join(shlex.split(line)).replace("=", " ").split()
         options = dict(pairwise(words))
         if "--listen" not in options:
             raise ValueError("--listen HOST:PORT is missing")
@@ -257,7 +331,7 @@ def _read_router_options(path: Path) -> tuple[int, dict[str, str]]:
         if options.get("--protocol", "http") not in PROTOCOLS:
             raise ValueError(f"--protocol must be one of {', '.join(PROTOCOLS)}")
     except ValueError as error:
-        raise ConfigError(f"{path}: OPTIONS: {error}") from None
+        raise ConfigError(f"{where}: OPTIONS: {error}") from None
     return port, options
 
 

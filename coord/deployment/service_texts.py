@@ -9,11 +9,19 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.deployment.edits import toml
-from coord.deployment.layout import READ_ROUTER_FILE, ROUTER_FILE, ROUTER_KEYS, ServicePaths
+from coord.deployment.layout import (
+    READ_ROUTER_FILE,
+    ROUTER_FILE,
+    ROUTER_KEYS,
+    UNPINNED,
+    ServicePaths,
+)
 from coord.net.addresses import join_address
 from coord.system import SystemRandomSource
 
 APP_PASSWORD: Final = "app-password"
+IGNORED_SECRETS: Final = "/*password\n/*password.*\n/*first.sql*\n/*users.txt*\n"
+"""A service's .gitignore, which also covers editors' and temporary copies."""
 DATABASE_PORTS: Final = {"postgres": 5432, "mariadb": 3306, "mysql": 3306}
 _PACKAGES: Final = {"postgres": "postgresql", "mariadb": "mariadb-server"}
 _TAKEN: Final = re.compile(
@@ -83,6 +91,8 @@ def deploy_section(service: NewService, hosts: list[str]) -> str:
     lines += [f"{key} = true" for key, file in ROUTER_KEYS.items() if file in service.routers]
     if package := _PACKAGES.get(service.database):
         lines.append(f"packages = {toml([package])}")
+    if service.database:
+        lines.append(f'version = "{UNPINNED}"  # The major version. The first deployment sets it.')
     return _text(lines)
 
 
@@ -155,9 +165,6 @@ def agent_drop_in(service: NewService) -> str:
         *_own_user(paths),
         f"StateDirectory={paths.user}",
         f"WorkingDirectory={paths.home}",
-        "# The group coord may enter /etc/coord. The node's key must stay out of reach.",
-        "SupplementaryGroups=coord",
-        "InaccessiblePaths=/etc/coord/certs /etc/coord/routers",
     ]
     return _text(lines + _capabilities(service.member_port))
 
@@ -208,7 +215,7 @@ def secret_files(service: NewService) -> dict[str, str]:
     sql = ["-- Runs once, when the first primary creates the database."]
     if service.database == "postgres":
         # PgBouncer can log in for a caller only if its secret is the server's, with the same salt.
-        secret = _scram_secret(password)
+        secret = scram_secret(password)
         sql.append(f"CREATE ROLE \"{name}\" LOGIN PASSWORD '{secret}';")
         sql.append(f'CREATE DATABASE "{name}" OWNER "{name}";')
         if service.pool_transactions:
@@ -221,7 +228,7 @@ def secret_files(service: NewService) -> dict[str, str]:
     return {file: _text(lines) for file, lines in (files | {"first.sql": sql}).items()}
 
 
-def _scram_secret(password: str) -> str:
+def scram_secret(password: str) -> str:
     """As PostgreSQL stores it (RFC 5803), for an ASCII password."""
     salt = SystemRandomSource().token(16)
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, _SCRAM_ITERATIONS)

@@ -5,9 +5,10 @@ import re
 import shlex
 import subprocess
 import tarfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from importlib.resources import files
+from typing import IO
 
 from coord.deployment.model import Host
 from coord.deployment.package import mode_of
@@ -15,6 +16,8 @@ from coord.errors import CoordError
 
 PASSWORD, ROOT, READY = b"coord-deploy: password", b"coord-deploy: root\n", b"coord-deploy: ready\n"
 REPLY = re.compile(rb"coord-deploy: reply (\d+) (\d+)\n")
+MORE = 256
+"""In place of an exit status: the reply is a part of a stream, and READY follows it."""
 NOISE_MAX = 1 << 16
 """How much ssh, sudo and the login shell may print before an expected line."""
 OUTPUT_MAX = 1 << 24
@@ -37,8 +40,16 @@ REMEDIES = {
     "Host key verification failed": "connect once with ssh, and compare the key's fingerprint",
     "Permission denied": "check that ssh can log in; name the user in deploy.toml: USER@HOST",
     "incorrect password": "run this again, and type the password of the user that ssh logs in as",
+    "must have a tty": "add `Defaults:USER !requiretty` to sudoers there, or log in as root",
     "sudo": "install sudo there and let this user use it, or log in as root",
 }
+
+
+def ssh_command(destination: str, *more: str, interactive: bool = False) -> list[str]:
+    """Up to the remote command. `more` are further options."""
+    checks = ["StrictHostKeyChecking=yes", "BatchMode=yes"]
+    settings = (*(["StrictHostKeyChecking=ask"] if interactive else checks), *OPTIONS, *more)
+    return ["ssh", "-T", *(word for one in settings for word in ("-o", one)), "--", destination]
 
 
 class HostError(CoordError):
@@ -52,13 +63,9 @@ class Connection:
         """`ask_password` gets a prompt. Without it nobody is asked anything, so the host's key must
         be known."""
         self.host = host
-        checks = ["StrictHostKeyChecking=ask"]
-        if ask_password is None:
-            checks = ["StrictHostKeyChecking=yes", "BatchMode=yes"]
-        options = [word for option in (*checks, *OPTIONS) for word in ("-o", option)]
         try:
             self._ssh = subprocess.Popen(
-                ["ssh", "-T", *options, "--", host.ssh, COMMAND],
+                [*ssh_command(host.ssh, interactive=ask_password is not None), COMMAND],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -102,6 +109,29 @@ class Connection:
         self, *arguments: str, payload: Mapping[str, bytes] | None = None
     ) -> tuple[int, str]:
         """Like `call`, but returns the exit status too. Raises only if the connection is lost."""
+        self._request(arguments, payload)
+        status, output = self._reply()
+        return status, output.decode(errors="replace")
+
+    def stream(
+        self, what: str, command: Sequence[str], source: IO[bytes], target: IO[bytes]
+    ) -> None:
+        """Runs a command with an input or an output of any size. Raises HostError."""
+        left = source.seek(0, io.SEEK_END)
+        source.seek(0)
+        self._request(("stream", str(left), *command), None)
+        while left:
+            if not (part := source.read(min(left, NOISE_MAX))):
+                raise HostError(f"the {what} failed, because its file has become shorter")
+            self._write(part)
+            left -= len(part)
+        while (reply := self._reply())[0] == MORE:
+            target.write(reply[1])
+        if reply[0]:
+            cause = last_lines(reply[1].decode(errors="replace"))
+            raise HostError(f"{self.host.name}: the {what} failed:\n{cause}")
+
+    def _request(self, arguments: Sequence[str], payload: Mapping[str, bytes] | None) -> None:
         members = {"arguments": "".join(f"{word}\0" for word in arguments).encode()}
         request = io.BytesIO()
         with tarfile.open(fileobj=request, mode="w") as archive:
@@ -110,6 +140,8 @@ class Connection:
                 member.size, member.mode = len(content), mode_of(content)
                 archive.addfile(member, io.BytesIO(content))
         self._write(b"%d\n%s" % (request.tell(), request.getvalue()))
+
+    def _reply(self) -> tuple[int, bytes]:
         noise = b""
         while not (reply := REPLY.search(line := self._output.readline(NOISE_MAX))):
             noise += line
@@ -118,7 +150,10 @@ class Connection:
         status, size = map(int, reply.groups())
         if size > OUTPUT_MAX or len(output := self._output.read(size)) < size:
             raise self._lost(b"its reply is incomplete")
-        return status, output.decode(errors="replace")
+        # ssh's own messages share the pipe, and would shift the end of the part.
+        if status == MORE and self._output.read(len(READY)) != READY:
+            raise self._lost(b"its reply is damaged")
+        return status, output
 
     def close(self) -> None:
         with suppress(OSError):

@@ -14,6 +14,16 @@ CA_FILE = "/ca.crt"
 VENV_PACKAGE = "python3-venv"
 AGENT = "/opt/coord/bin/coord-agent"
 
+DISTRIBUTION_SERVICES = {
+    80: ("nginx", "apache2"),
+    3306: ("mariadb",),
+    5432: ("postgresql",),
+    6379: ("redis-server",),
+    6432: ("pgbouncer",),
+}
+"""By the port that they take when a package starts them."""
+WRITTEN_FOLDERS = ("/opt/coord", "/etc", "/usr/local", "/var/lib")
+
 MemberName = tuple[str, str]
 """A group and a member's id."""
 
@@ -43,6 +53,12 @@ class Survey:
         wanted = f"{sha256(file.content).hexdigest()} {file.mode:o} root {file.group}"
         return self.get("file", file.path) == wanted
 
+    def had(self, file: File) -> bool:
+        """Whether it is a password that a deployment has replaced."""
+        digest = sha256(file.content).hexdigest()
+        is_earlier = f"{digest}  {file.path}" in self.get("host", "passwords").splitlines()
+        return is_earlier and not (self.get("file", file.path) or digest).startswith(digest)
+
     def listening_ports(self) -> set[int]:
         rows = self.get("host", "listening").splitlines()
         return {int(row.split()[1].rpartition(":")[2], 16) for row in rows}
@@ -52,13 +68,18 @@ def ask(connection: Connection, questions: Iterable[tuple[str, str]]) -> Survey:
     words = connection.call("survey", *(word for pair in questions for word in pair)).split("\0")
     facts: dict[str, dict[str, str]] = defaultdict(dict)
     for kind, name, value in zip(words[0::3], words[1::3], words[2::3], strict=False):
-        facts[kind][name] = value.strip()
+        facts[kind][name] = value.removeprefix("\ufeff").strip()
     return Survey(facts)
 
 
-def take_survey(connection: Connection, host: Host) -> Survey:
+def take_survey(connection: Connection, host: Host, names: Iterable[str] = ()) -> Survey:
+    """`names` are those of other hosts, which this one has to resolve."""
     questions = [("package", VENV_PACKAGE), ("text", CLUSTER_FILE)]
+    questions += [("mount", path) for path in WRITTEN_FOLDERS] + [("name", one) for one in names]
     for unit in host.units:
+        questions += [("service", name) for name in rival_services(unit)]
+        if unit.version:
+            questions += [("versions", unit.database), ("text", f"{unit.data}/PG_VERSION")]
         questions += [("unit", unit.name), ("text", main_file(unit)), ("user", unit.user)]
         questions += [("file", file.path) for file in unit.files]
         questions += [("text", file.path) for file in unit.files if file.path.endswith(CA_FILE)]
@@ -69,6 +90,10 @@ def take_survey(connection: Connection, host: Host) -> Survey:
         if (unit := unit_named(name)).kind == "agent":
             survey.members[name] = _members(connection, unit)
     return survey
+
+
+def rival_services(unit: Unit) -> list[str]:
+    return [name for port in unit.ports for name in DISTRIBUTION_SERVICES.get(port, ())]
 
 
 def unit_named(name: str) -> Unit:

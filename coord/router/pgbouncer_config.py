@@ -108,7 +108,7 @@ class Configuration:
     def __init__(self, settings: RouterSettings) -> None:
         self._settings = settings
         self._source = settings.pgbouncer_config
-        sections = _read_sections(self._source) if self._source else {}
+        sections = read_sections(self._source) if self._source else {}
         self._users = sections.get("users", {})
         self._options = options = sections.get("pgbouncer", {})
         self.account = _find_account(options.pop("user", None))
@@ -241,14 +241,22 @@ def _read(path: Path) -> bytes:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from None
 
 
-def _read_sections(path: Path) -> dict[str, dict[str, str]]:
+def read_sections(path: Path) -> dict[str, dict[str, str]]:
     parser = configparser.RawConfigParser(delimiters=("=",), default_section="")
     parser.optionxform = str  # type: ignore[assignment, method-assign]
     try:
         # PgBouncer has no continuation lines.
-        parser.read_file(map(str.strip, _read(path).decode().split("\n")), str(path))
+        lines = map(str.strip, _read(path).decode("utf-8-sig").splitlines())
+        # It would take a comment for a part of the value. A query may have these signs itself.
+        plain = (
+            one
+            if "query" in one.partition("=")[0].split("_")[-1]
+            else re.sub(r"\s+[#;].*", "", one)
+            for one in lines
+        )
+        parser.read_file(plain, str(path))
     except (configparser.Error, UnicodeError) as error:
-        cause = " ".join(str(error).split())
+        cause = re.sub(r"(line:? +\d+\]?).*", r"\1", " ".join(str(error).split()))  # No secret.
         raise ConfigError(f"{path} needs lines NAME = VALUE below [pgbouncer]: {cause}") from None
     if other := sorted(set(parser.sections()) - {"pgbouncer", "users"}):
         raise ConfigError(f"{path}: remove [{other[0]}]; only [pgbouncer] and [users] are allowed")

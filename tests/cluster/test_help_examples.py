@@ -17,6 +17,7 @@ import sys
 import time
 from contextlib import ExitStack, chdir, suppress
 from pathlib import Path
+from unittest.mock import patch
 
 import click
 import psycopg
@@ -24,6 +25,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.main import cli
+from coord.cli.options import Command
 from coord.daemon.local import LocalCluster
 from tests.support.fencing.postgres import postgres_server
 from tests.support.fencing.redis import redis_server
@@ -36,7 +38,7 @@ TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
 PARTS = {
     "programs": r"nightly-job|psql|backup (save|restore|inspect)"
-    r"|coordctl (certs|deploy|fence|init|lock|router|service)",
+    r"|coordctl (certs|deploy|fence|init|lock|router|service|replace-host|recover|uninstall)",
     "removals": r"--now|drill run.*crash|end-wait|transfer-leader|member remove"
     r"|group (create|delete)|node (add|remove|replace)",
     "other": "",
@@ -188,8 +190,13 @@ def check_directories(testbed):
     for line in testbed.take("coordctl init"):
         run(line)
     with chdir("shop"):
-        for line in testbed.take("coordctl service") + testbed.take("deploy --export"):
+        for line in testbed.take("service add") + testbed.take("deploy --export"):
             run(line)
+        Path("monday.dump").touch()
+        # tests/databases/test_life_cycle.py runs these on hosts. Here they are only parsed.
+        with patch.object(Command, "invoke"):
+            for line in testbed.take("coordctl (service|replace-host|recover|uninstall)"):
+                run(line)
         Path("ssh").write_text("#!/bin/sh\necho no such host\n")
         Path("ssh").chmod(0o755)
         for line in testbed.take("coordctl deploy"):  # tests/deployment has hosts for it.

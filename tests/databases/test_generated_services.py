@@ -1,8 +1,8 @@
 """Real nodes, agents and routers run the files from `coordctl init` and `service add`."""
 
-import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -10,12 +10,17 @@ import psycopg
 import pymysql
 import pytest
 
+from coord.deployment.connection_strings import connection_strings
 from coord.deployment.directory import load
-from coord.deployment.package import deploy_files
-from tests.support.directories import LocalHosts, coordctl, edit, tolerate_delays
-from tests.support.releases.recordings import RELEASES
+from tests.support.directories import (
+    LocalHosts,
+    coordctl,
+    edit,
+    released_directory,
+    tolerate_delays,
+)
 from tools import polling
-from tools.harness.databases import wait_for
+from tools.harness.databases import SQL_ERRORS, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.any_version]
 
@@ -106,16 +111,21 @@ def test_the_application_keeps_its_data_in_drills_behind_the_router(cluster):
         "autocommit": True,
     }
 
+    ca = str(directory / "certs/ca.crt")
+
     def sql(statement, **other):
         if cluster.database == "postgres":
-            connection = psycopg.connect(**login | other)
+            connection = psycopg.connect(**login | other, sslmode="verify-full", sslrootcert=ca)
         else:
-            connection = pymysql.connect(**login | other, database="my_orders")
+            connection = pymysql.connect(**login | other, database="my_orders", ssl={"ca": ca})
         with connection, connection.cursor() as cursor:
             cursor.execute(statement)
             return list(cursor.fetchall()) if cursor.description else True
 
     wait_for(lambda: sql("CREATE TABLE IF NOT EXISTS t (n bigint PRIMARY KEY)"))
+    password = (directory / "services/my-orders/password").read_text().strip()
+    with pytest.raises(SQL_ERRORS, match=r"client certificate|Access denied"):
+        sql("SELECT 1", user="coord", password=password)
     for number, kind in enumerate(("switchover", "crash"), 1):
         wait_for(lambda: coordctl(directory, "status").count("streaming") == 2)
         sql(f"INSERT INTO t VALUES ({number})")
@@ -132,16 +142,7 @@ def test_the_application_keeps_its_data_in_drills_behind_the_router(cluster):
 @pytest.mark.needs("haproxy", "pgbouncer")
 def test_a_released_directory_pools_until_it_is_changed_as_the_manual_says(cluster):
     cluster.stop_coordinator()
-    (release,) = (one for one in RELEASES if one.commit == "546d071")
-    old = release.unpack(cluster.dir / "old")
-    shutil.copytree(deploy_files(), old / "deploy")
-    directory = cluster.dir / "shop"
-    program = f"import sys; sys.path.insert(0, '{old}'); from coord.cli.main import cli; cli()"
-    for folder, line in (
-        (cluster.dir, "init shop 127.0.0.1"),
-        (directory, "service add orders --database postgres --router 6432"),
-    ):
-        subprocess.run([sys.executable, "-c", program, *line.split()], cwd=folder, check=True)
+    directory = released_directory(cluster.dir, "127.0.0.1", "--database postgres --router 6432")
     tolerate_delays(directory)
     hosts = LocalHosts(cluster, directory)
     (host,) = hosts.hosts
@@ -167,3 +168,20 @@ def test_a_released_directory_pools_until_it_is_changed_as_the_manual_says(clust
     edits = page.split("## Change to sessions")[1].split("```sh")[1].split("coordctl deploy")[0]
     subprocess.run(["sh", "-ec", edits], cwd=directory, check=True)
     assert keeps_a_setting()
+
+
+@pytest.mark.databases(matrix=["postgres"])
+@pytest.mark.needs("haproxy", "pgbouncer")
+def test_a_new_pool_uses_tls_on_both_sides(cluster):
+    directory = generate_database(cluster, "--host n1 --router 6432 --pool-transactions")
+    login = connection_strings(load(directory))["my-orders"]
+    hosts = LocalHosts(cluster, directory)
+    for kind in ("node", "agent", "router"):
+        hosts.start(kind)
+    password = (directory / "services/my-orders/app-password").read_text().strip()
+    connect = partial(psycopg.connect, login, password=password, port=hosts.ports["6432"])
+    with wait_for(connect) as caller:
+        query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+        assert caller.execute(query).fetchone() == (True,)
+    with pytest.raises(psycopg.Error, match="SSL required"):
+        connect(sslmode="disable")

@@ -2,7 +2,8 @@
 
 import json
 import os
-import re
+import shutil
+import subprocess
 from dataclasses import replace
 from functools import cache
 
@@ -15,9 +16,9 @@ from coord.config.schema import Latencies
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package, timing
 from tests.support import pki
-from tests.support.directories import coordctl, edit
+from tests.support.directories import BIN, coordctl, edit
 from tests.support.requirements import require, unavailable
-from tests.support.ssh_hosts import Hosts
+from tests.support.ssh_hosts import Hosts, separate
 from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
@@ -70,20 +71,15 @@ def deployed(tmp_path_factory):
     folder = tmp_path_factory.mktemp("deploy")
     coordctl(folder, f"init shop {' '.join(ADDRESSES)}")
     directory = folder / "shop"
-    coordctl(directory, "service add job --host n1 --host n2 -- sleep 600")
+    (directory / "services/job").mkdir(parents=True)
+    (directory / "services/job/job.sh").write_text("echo 1 >/run/version\nexec sleep 600\n")
+    coordctl(directory, "service add job --host n1 --host n2 -- sh /etc/coord-job/job.sh")
     reservation, first = _reserve_ports()
-    for path in directory.rglob("*.toml"):
-        # All hosts share one network, so every node gets its own ports.
-        text = re.sub(
-            r"(127\.0\.0\.(\d)):7(\d)01",
-            lambda found: f"{found[1]}:{first + 3 * int(found[3]) + int(found[2])}",
-            path.read_text(),
-        )
-        # They share the process table too, in which an agent finds its programs by this path.
-        path.write_text(text.replace("coord-agent/job", f"coord-agent/job-{path.parent.name}"))
+    separate(directory, first)
     written = (directory / "cluster.toml").read_text()
     (directory / "services/job/notes.txt").write_text("$(touch /run/injected) 'a\n")
     hosts = Hosts(folder, ADDRESSES)
+    hosts.run("n3", "mount", "-t", "tmpfs", "-o", "noexec", "none", "/var/tmp")
     with reservation, pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", str(folder), prepend=":")
         patch.setattr(steps, "REPORT_S", 0.5)
@@ -237,3 +233,36 @@ def test_a_setting_that_needs_a_restart_switches_over_once(site):
     assert site.hosts.take_calls() == [f"{standby} restart {AGENT}", f"{primary} restart {AGENT}"]
     assert site.primary()[0] == standby
     assert [member["priority"] for member in site.group()["members"]] == [7, 7]
+
+
+def test_a_new_program_is_started_and_a_failing_one_is_taken_back(site):
+    program, (primary, _) = site.directory / "services/job/job.sh", site.primary()
+    standby = "n2" if primary == "n1" else "n1"
+    edit(program, "echo 1", "exit 1")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(steps, "CHECKS_S", 5)
+        assert "The previous files are back" in site.run("deploy", code=1)
+    assert site.primary()[0] == primary
+    for host in (primary, standby):
+        assert "echo 1" in site.hosts.path(host, "/etc/coord-job/job.sh").read_text()
+
+    edit(program, "exit 1", "echo 2")
+    site.run("deploy")
+    assert site.primary()[0] == standby
+    assert site.hosts.path(standby, "/run/version").read_text() == "2\n"
+
+
+def test_an_outdated_copy_of_the_directory_changes_nothing(site, tmp_path):
+    older = shutil.copytree(site.directory, tmp_path / "older")
+    edit(site.directory / "cluster.toml", "[storage]", "# Newer.\n[storage]")
+    site.run("deploy")
+    assert "deployed another copy" in coordctl(older, "deploy", code=1)
+    assert "# Newer." in site.hosts.path("n1", "/etc/coord/cluster.toml").read_text()
+    assert "write /etc/coord/cluster.toml" in coordctl(older, "deploy --force --dry-run")
+
+
+def test_nodes_behind_a_jump_host_are_reached_through_ssh(site):
+    (site.hosts.folder / "settings").write_text("proxyjump bastion\n")
+    elsewhere = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
+    command = (*elsewhere, BIN / "coordctl", "deploy")
+    assert "Nothing to change." in subprocess.check_output(command, cwd=site.directory, text=True)

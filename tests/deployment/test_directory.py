@@ -206,7 +206,11 @@ def test_a_service_needs_the_directory(tmp_path):
     ("arguments", "options"),
     [
         ("--database postgres", "postgres"),
-        ("--database postgres --pool-transactions", "postgres --auth-file /etc/coord-x/users.txt"),
+        (
+            "--database postgres --pool-transactions",
+            "postgres --pgbouncer-config /etc/coord-x/pgbouncer.ini"
+            " --auth-file /etc/coord-x/users.txt",
+        ),
         ("--database mariadb", "mysql"),
         ("--database mysql", "mysql"),
         ("--protocol grpc -- true", "grpc"),
@@ -260,7 +264,12 @@ def test_a_host_gets_only_its_own_keys_and_each_has_one_reader(shop):
         for file in files_of(shop, "n1").values()
         if b"PRIVATE KEY" in file.content
     }
-    groups = {"n1": "coord", "web@n1": "coord-web", "db@n1": "coord-db"}
+    groups = {
+        "n1": "coord",
+        "web@n1": "coord-web",
+        "db@n1": "coord-db",
+        "db.database@n1": "coord-db",
+    }
     assert found == {name: (group, 0o640) for name, group in groups.items()}
 
 
@@ -393,3 +402,47 @@ def test_a_manually_installed_cluster_needs_only_its_hosts(tmp_path):
     installed = {path: file.content for path, file in files_of(tmp_path, "n3").items()}
     names = ("cluster.toml", "certs/ca.crt", "certs/n3.crt", "certs/n3.key")
     assert installed == {f"/etc/coord/{name}": (tmp_path / name).read_bytes() for name in names}
+
+
+ROUTER, DROP_IN = "services/db/hosts/n1/router.env", "services/web/agent.d/service.conf"
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "message"),
+    [
+        (ROUTER, "users.txt\n", "users.txt  # pooled\n", "router.env:2: systemd would take"),
+        (ROUTER, "COORD_CA", "export COORD_CA", "router.env:4: systemd would ignore"),
+        (ROUTER, " --id", "\n --id", "router.env:3: systemd would ignore"),
+        (ROUTER, " --id", " \\ \n --id", "router.env:2: remove the space"),
+        (ROUTER, " --id", "\xa0--id", "router.env:2: replace"),
+        (ROUTER, " --id", " --hold-timeout soon --id", "router.env:2: OPTIONS"),
+        (ROUTER, " --id", " --ident", "router.env:2: OPTIONS"),
+        (DROP_IN, "[Service]", "[service]", "service.conf:1: systemd expects"),
+        (DROP_IN, "[Service]", "[Unit]", "needs a drop-in with User"),
+        (DROP_IN, "\nGroup", " ; mine\nGroup", "service.conf:2: systemd would take"),
+        ("services/db/users.txt", '"db"', "db", "users.txt: line 1"),
+        ("deploy.toml", '"10.0.0.2"', '"10.0.0.010"', "must be a destination"),
+        ("deploy.toml", 'name = "web"', 'name = "deploy"', "not agent, router or deploy"),
+    ],
+)
+def test_what_its_reader_would_misread_is_refused(shop, file, old, new, message):
+    edit(shop / file, old, new)
+    assert message in " ".join(coordctl(shop, "deploy --export ../files", code=2).split())
+
+
+def test_an_environment_file_from_windows_is_corrected(shop):
+    options = load(shop).hosts[0].units[-2].options
+    text = (shop / ROUTER).read_text().split("\n", 1)[1].replace(" --id", " \\\n --id")
+    (shop / ROUTER).write_text(text, "utf-8-sig", newline="\r\n")
+    router = load(shop).hosts[0].units[-2]
+    assert router.options == options
+    assert router.files[0].content.startswith(b"OPTIONS=--listen *:6432 \\\n")
+
+
+def test_only_the_files_that_a_program_may_read_restart_it(shop):
+    for name in ("app.py", "hook"):
+        (shop / "services/web" / name).touch()
+    edit(shop / AGENT, "[process]", '[hooks]\non_promote = "sh /etc/coord-web/hook"\n[process]')
+    files = files_of(shop, "n1").values()
+    restarting = [f.path for f in files if f.needs == "restart" and "/etc/coord-" in f.path]
+    assert restarting == ["/etc/coord-web/app.py"]

@@ -115,7 +115,7 @@ def test_both_authorities_are_trusted_while_certificates_change(shop, facts, sta
     new = (shop / "certs/ca.crt").read_bytes()
     for step in plan(shop, facts).steps:
         assert (step.trust_first.content, step.trust_last.content) == (old + new, new)
-        assert len(step.write) in (1, 2)
+        assert len(step.write) in (1, 2, 4)
         assert not any(file.path.endswith("ca.crt") for file in step.write)
 
 
@@ -175,7 +175,11 @@ def test_an_export_has_each_hosts_files_and_a_wheel_that_exports_the_same(shop, 
     assert host["units"] == ["coordd@n2.service", AGENT, ROUTER, READER]
     written = {path for path in (folder / "hosts/n2/files").rglob("*") if path.is_file()}
     assert written == {folder / f"hosts/n2/files{file['path']}" for file in host["files"]}
-    assert {path.name for path in written if path.suffix == ".key"} == {"n2.key", "member.key"}
+    assert {path.name for path in written if path.suffix == ".key"} == {
+        "n2.key",
+        "member.key",
+        "database.key",
+    }
 
     [wheel] = (folder / "coord").glob("*.whl")
     zipfile.ZipFile(wheel).extractall(tmp_path / "installed")
@@ -188,3 +192,28 @@ def test_an_export_has_each_hosts_files_and_a_wheel_that_exports_the_same(shop, 
     names = (zipfile.ZipFile(one) for one in (wheel, tmp_path / "again/coord" / wheel.name))
     first, second = ({entry.filename: entry.CRC for entry in one.infolist()} for one in names)
     assert first == second
+
+
+@pytest.mark.parametrize(
+    ("state", "masked"),
+    [("inactive disabled", True), ("active enabled", False), ("inactive masked", False)],
+)
+def test_a_service_that_would_take_a_port_is_masked(shop, facts, state, masked):
+    facts["service"]["pgbouncer"] = state
+    assert plan(shop, facts).masks == ["pgbouncer.service"] * masked
+
+
+def test_a_pinned_version_selects_package_and_programs_or_refuses_the_host(shop, facts):
+    edit(shop / "deploy.toml", '"auto"', '"17"')
+    assert "this host has 15" in plan(shop, facts).problems[0]
+    facts["versions"]["postgres"] = "18\n17"
+    planned = plan(shop, facts)
+    assert (planned.problems, planned.packages) == ([], ["postgresql-17"])
+    assert b'programs = "/usr/lib/postgresql/17/bin"' in planned.steps[1].write[0].content
+
+
+def test_a_host_that_cannot_run_programs_in_opt_is_refused(shop, facts):
+    facts["host"]["package"], facts["mount"]["/var/lib"] = "", "rw,noexec,errors=remount-ro"
+    assert plan(shop, facts).problems == []
+    facts["mount"]["/opt/coord"] = "rw,noexec"
+    assert "option noexec" in plan(shop, facts).problems[0]

@@ -2,9 +2,11 @@
 
 import getpass
 import os
+import pwd
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 from collections import defaultdict
 from contextlib import chdir
@@ -14,6 +16,8 @@ from click.testing import CliRunner
 
 from coord.cli.main import cli
 from coord.deployment.directory import load
+from coord.deployment.package import deploy_files
+from tests.support.releases.recordings import RELEASES
 
 BIN = Path(sys.executable).parent
 UNSET = {name: None for name in os.environ if name.startswith("COORD_")}
@@ -25,6 +29,19 @@ def coordctl(directory, line, code=0):
         result = CliRunner().invoke(cli, shlex.split(line), env=UNSET, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result.output
+
+
+def released_directory(folder, addresses, options):
+    """As 0.2.0 writes it, with the service `orders`."""
+    (release,) = (one for one in RELEASES if one.commit == "546d071")
+    old = release.unpack(folder / "old")
+    shutil.copytree(deploy_files(), old / "deploy")
+    program = f"import sys; sys.path.insert(0, '{old}'); from coord.cli.main import cli; cli()"
+    for where, line in ((".", f"init shop {addresses}"), ("shop", f"service add orders {options}")):
+        subprocess.run(
+            [sys.executable, "-c", program, *line.split()], cwd=folder / where, check=True
+        )
+    return folder / "shop"
 
 
 def tolerate_delays(directory):
@@ -69,6 +86,9 @@ class LocalHosts:
             path = self.path(host, file.path)
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(self._localize(host, file.content.decode()))
+            if path.suffix == ".key" and unit.user:  # Databases check the mode of a key.
+                path.chmod(0o600 if os.geteuid() else file.mode)
+                os.chown(path, -1, pwd.getpwnam(self.user).pw_gid)
 
     def path(self, host, path):
         return self.cluster.dir / host.name / path.lstrip("/")

@@ -147,7 +147,8 @@ def renew(
 @directory_option
 @click.option("--name", default="coord", show_default=True, help="Name of the new CA.")
 @days_option(default=3650)
-def rotate(settings: CliSettings, directory: Path, name: str, days: int) -> None:
+@click.option("--key-lost", is_flag=True, help="Replace a CA whose ca.key is lost.")
+def rotate(settings: CliSettings, directory: Path, name: str, days: int, key_lost: bool) -> None:
     """Start replacing the CA: create a new one and add it to ca.crt.
 
     The new CA signs from now on. The old one stays trusted until `coordctl certs retire`.
@@ -158,7 +159,7 @@ def rotate(settings: CliSettings, directory: Path, name: str, days: int) -> None
     """
     from coord.config.certs import rotate_authority
 
-    ca = rotate_authority(directory, name=name, days=days)
+    ca = rotate_authority(directory, name=name, days=days, key_lost=key_lost)
     if settings.as_json:
         settings.show_json({"ca": str(ca)})
         return

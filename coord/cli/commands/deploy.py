@@ -1,31 +1,35 @@
 """`coordctl deploy`: makes the hosts match a cluster's directory."""
 
-import sys
 from pathlib import Path
 
 import click
 
 from coord.cli.options import DIRECTORY, CliSettings, Command
 from coord.cli.output.render import GOOD, colorize, pluralize
-from coord.cli.rpc.endpoints import DEFAULT_CONFIG
-from coord.errors import ConfigError
 
-
-@click.command(cls=Command)
-@click.option("--dry-run", is_flag=True, help="Check the hosts and show the plan; change nothing.")
-@click.option(
+hosts_option = click.option(
     "--host",
     "names",
     multiple=True,
     metavar="NAME",
-    help="Deploy only this host of deploy.toml. Repeat it for several.",
+    help="Only this host of deploy.toml. Repeat it for several.",
 )
-@click.option(
+wheels_option = click.option(
     "--wheels",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     metavar="FOLDER",
     help="Install coord's dependencies from these wheels, for hosts without internet access.",
 )
+delete_data_option = click.option(
+    "--delete-data", is_flag=True, help="Also delete the data on the hosts. This cannot be undone."
+)
+yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+
+
+@click.command(cls=Command)
+@click.option("--dry-run", is_flag=True, help="Check the hosts and show the plan; change nothing.")
+@hosts_option
+@wheels_option
 @click.option(
     "--export",
     "folder",
@@ -34,6 +38,12 @@ from coord.errors import ConfigError
     help="Write each host's files to this new folder, and connect to no host.",
 )
 @click.option("--yes", is_flag=True, help="Accept downtime without a confirmation prompt.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Undo a deployment that this copy of the directory does not know, or take the access"
+    " rules from a service that still runs.",
+)
 def deploy(
     settings: CliSettings,
     dry_run: bool,
@@ -41,6 +51,7 @@ def deploy(
     wheels: Path | None,
     folder: Path | None,
     yes: bool,
+    force: bool,
 ) -> None:
     """Install, change or upgrade the hosts of a cluster's directory, through ssh.
 
@@ -55,29 +66,28 @@ def deploy(
     """
     # Imported here, because other commands should not wait for these modules.
     from coord.cli.rollout.session import deploy_hosts
+    from coord.cli.rollout.site import Site, select_hosts
     from coord.deployment.changes import read_wheels
-    from coord.deployment.directory import load
+    from coord.deployment.connection_strings import connection_strings
     from coord.deployment.export import export
     from coord.deployment.package import build_package
 
     if folder and dry_run:
         raise click.UsageError("--export changes no host, so it has no --dry-run.")
-    deployment = load((settings.config or DEFAULT_CONFIG).parent)
-    known = [host.name for host in deployment.hosts]
-    if unknown := [name for name in names if name not in known]:
-        raise ConfigError(f"deploy.toml has no host '{unknown[0]}'; it has: {', '.join(known)}")
-    hosts = [host for host in deployment.hosts if not names or host.name in names]
-    package, dependencies = build_package(), read_wheels(wheels) if wheels else {}
+    site, dependencies = Site(settings), read_wheels(wheels) if wheels else {}
+    hosts = select_hosts(site.load(), names)
     if folder:
-        export(hosts, package, dependencies, folder)
+        export(hosts, build_package(), dependencies, folder)
         result = {"folder": str(folder), "hosts": [host.name for host in hosts]}
         done = f"Wrote the files of {pluralize(len(hosts), 'host')} to {folder}."
         settings.show_result(result, [colorize(f"{done} They include private keys.", GOOD)])
         return
-    # $COORD_ENDPOINTS may be another cluster's.
-    settings.config = deployment.config_path
-    if "endpoints" not in settings.explicit:
-        settings.endpoints = ()
-    deploy_hosts(
-        settings, hosts, package, dependencies, dry_run=dry_run, yes=yes, ask=sys.stdin.isatty()
-    )
+    result = deploy_hosts(site, names, dependencies, dry_run=dry_run, yes=yes, force=force)
+    strings = {} if dry_run else connection_strings(site.load())
+    if settings.as_json:
+        settings.show_json(result | {"connection_strings": strings})
+        return
+    for name, text in strings.items():
+        click.echo(
+            f"Connect to {name}, with the password in services/{name}/app-password:\n  {text}"
+        )

@@ -1,20 +1,26 @@
-"""`coordctl service`: add a program or a database to a cluster's directory."""
+"""`coordctl service`: the programs and databases of a cluster's directory."""
 
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import click
 
+from coord.cli.commands.deploy import delete_data_option, yes_option
 from coord.cli.options import CliSettings, CommandGroup
+from coord.cli.output.prompts import confirm_or_exit
 from coord.net.addresses import join_address
 
 port_option = partial(click.option, type=click.IntRange(1, 65_535), metavar="PORT")
+dbname_option = click.option(
+    "--dbname", default="", metavar="NAME", help="Which database. Default: the application's."
+)
 
 
 @click.group(cls=CommandGroup)
 def service() -> None:
-    """Add a program or a database to a cluster's directory."""
+    """Add, remove and maintain the programs and databases of a cluster's directory."""
 
 
 @service.command()
@@ -73,7 +79,7 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
     """Write the files of a service that runs on one host at a time.
 
     Run it in the directory from `coordctl init`. It adds a group and access rules to cluster.toml,
-    and writes services/NAME/ and a certificate for each host. A database gets synchronous
+    and writes services/NAME/ and a certificate for each host. A database gets TLS, synchronous
     replication, and a user and a database for the application. For other settings, edit the files.
     The command connects to no host, and overwrites nothing.
 
@@ -108,3 +114,124 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
     click.echo("Next:")
     click.echo("  coordctl deploy")
     click.echo(f"  coordctl drill run {name}")
+
+
+@service.command()
+@click.argument("name")
+@delete_data_option
+@yes_option
+def remove(settings: CliSettings, name: str, delete_data: bool, yes: bool) -> None:
+    """Stop a service, and remove it from the hosts, the cluster and the directory.
+
+    Its data stay on the hosts, and its files move to removed/. The directory is then deployed.
+
+    \b
+    Example:
+      coordctl service remove web
+    """
+    from coord.cli.rollout.removal import remove_service
+    from coord.cli.rollout.site import Site
+
+    lines = remove_service(Site(settings), name, delete_data=delete_data, yes=yes)
+    settings.show_result({"service": name}, lines)
+
+
+@service.command()
+@click.argument("name")
+@yes_option
+def secure(settings: CliSettings, name: str, yes: bool) -> None:
+    """Give an existing service the security settings of a new one, and deploy them.
+
+    A database gets TLS from the cluster's CA and a fixed major version, and from then on refuses
+    clients without TLS. The command also issues the server certificates for a host that you add.
+
+    \b
+    Example:
+      coordctl service secure orders
+    """
+    from coord.cli.rollout.databases import secure_service
+    from coord.cli.rollout.site import Site
+
+    secure_service(Site(settings), name, yes=yes)
+    settings.show_result({"service": name}, [f"{name} has the security settings of a new service."])
+
+
+@service.command()
+@click.argument("name")
+@click.argument("account", type=click.Choice(["agents", "application"]))
+def password(settings: CliSettings, name: str, account: str) -> None:
+    """Give an account of a database a new random password, and deploy it.
+
+    No server restarts, and open sessions continue. The application needs its new password for its
+    next login.
+
+    \b
+    Example:
+      coordctl service password orders agents
+    """
+    from coord.cli.rollout.databases import change_agents_password, change_application_password
+    from coord.cli.rollout.site import Site
+
+    is_own = account == "agents"
+    (change_agents_password if is_own else change_application_password)(Site(settings), name)
+    file = f"services/{name}/{'password' if is_own else 'app-password'}"
+    done = f"The new password is in {file}. Git ignores it, so pass it on to your colleagues."
+    settings.show_result({"password_file": file}, [done])
+
+
+@service.command()
+@click.argument("name")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@dbname_option
+def backup(settings: CliSettings, name: str, file: Path, dbname: str) -> None:
+    """Save a consistent dump of a service's database to a new file.
+
+    It holds one database, without the server's users.
+
+    \b
+    Example:
+      coordctl service backup orders monday.dump
+    """
+    from coord.cli.rollout.databases import open_database
+    from coord.cli.rollout.site import Site
+
+    (database := open_database(Site(settings), name, dbname)).save(file)
+    result = {"database": database.name, "file": str(file)}
+    settings.show_result(result, [f"Saved the database {database.name} to {file}."])
+
+
+@service.command()
+@click.argument("name")
+@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@dbname_option
+@yes_option
+@click.option(
+    "--discard",
+    is_flag=True,
+    help="Do not save the present content, as when it is damaged or missing.",
+)
+def restore(
+    settings: CliSettings, name: str, file: Path, dbname: str, yes: bool, discard: bool
+) -> None:
+    """Replace the content of a service's database with that of a backup.
+
+    It first saves the present content to the current directory. Stop the application, because its
+    sessions are ended, and what it commits in between is in neither file.
+
+    \b
+    Example:
+      coordctl service restore orders monday.dump
+    """
+    from coord.cli.rollout.databases import open_database
+    from coord.cli.rollout.site import Site
+
+    (database := open_database(Site(settings), name, dbname)).check(file)
+    if not yes:
+        confirm_or_exit(f"Replace all of the database {database.name} with {file}?")
+    names = (Path(f"{database.name}-before-restore-{number}.dump") for number in count(1))
+    if previous := None if discard else next(one for one in names if not one.exists()):
+        click.echo(f"saving the present content to {previous}; --discard skips that", err=True)
+        database.save(previous)
+    database.restore(file)
+    result = {"database": database.name, "previous": str(previous or "")}
+    settings.show_result(result, [f"Restored the database {database.name} from {file}."])

@@ -9,6 +9,7 @@ from coord.cli.options import CliSettings
 from coord.cli.output.render import printable, wrap
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import create_client
+from coord.deployment.model import Host
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
 from coord.system.clock import monotonic_s, sleep
@@ -27,6 +28,7 @@ ELECTION_S = 3.0
 """A cluster is not taken to be without a leader until this has passed."""
 LAG_MAX = 1000
 """In log entries. A busy cluster's followers are always a little behind."""
+ROLES = ("leader", "follower", "observer")
 NO_ANSWER = (Unavailable, PermissionDenied, Unauthenticated)
 """The access rule for this machine may be among the changes that the nodes have yet to get."""
 
@@ -147,10 +149,19 @@ class HealthGate:
         members = self.group(name[0]).members
         return next((member for member in members if member.id == name[1]), types_pb2.Member())
 
+    def running_on(self, host: Host) -> Iterator[str]:
+        """The host's units that the cluster hears from."""
+        for unit in host.units:
+            node = self.node(host.name) if unit.kind == "node" else None
+            if (node and node.role in ROLES) or self.member(
+                (unit.group, unit.member)
+            ).state == "live":
+                yield unit.name
+
     def node_problem(self, name: str) -> str:
         if (node := self.node(name)) is None:
             return f"node {name} has not joined"
-        if node.role not in ("leader", "follower", "observer"):
+        if node.role not in ROLES:
             return f"node {name} is {node.role}"
         if node.lag > LAG_MAX:
             return f"node {name} is {node.lag} entries behind"

@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, redirect_stdout
-from pathlib import Path
 from typing import Any
 
 import click
@@ -12,55 +11,65 @@ from coord.cli.commands.config_sync import Comparison
 from coord.cli.options import CliSettings
 from coord.cli.output.render import GOOD, WARN, colorize, printable, wrap
 from coord.cli.rollout.gate import HealthGate
+from coord.cli.rollout.site import Site, refuse, select_hosts
 from coord.cli.rollout.steps import Rollout
+from coord.cli.rpc.tunnel import find_tunnels
 from coord.config import load
 from coord.config.diff import Action
-from coord.deployment import directory
+from coord.deployment import history, package, versions
 from coord.deployment.changes import HostChanges
 from coord.deployment.edits import all_or_nothing
+from coord.deployment.git import exposed_secrets
+from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE
 from coord.deployment.model import Host
-from coord.deployment.package import Package
 from coord.deployment.plan import plan_host
-from coord.deployment.ssh import Connection, HostError
-from coord.deployment.survey import Survey, take_survey
+from coord.deployment.recovery import describe_origin
+from coord.deployment.ssh import HostError
+from coord.deployment.survey import Survey
 from coord.deployment.timing import Proposal, measure, propose
-from coord.errors import CoordError, Unavailable
+from coord.errors import ConfigError, CoordError, Unavailable
 from coord.system import SystemClock
 
 STOPPED = "The deployment has stopped. Run it again to continue, once the cause is removed."
 
 
 def deploy_hosts(
-    settings: CliSettings,
-    hosts: list[Host],
-    package: Package,
-    wheels: dict[str, bytes],
+    site: Site,
+    names: tuple[str, ...] = (),
+    wheels: dict[str, bytes] | None = None,
     *,
-    dry_run: bool,
-    yes: bool,
-    ask: bool,
-) -> None:
-    """`ask`: someone is there to confirm a host's key, and to type a password."""
-    as_json, settings.output = settings.as_json, "table"
-    path = Path(str(settings.config))
+    dry_run: bool = False,
+    yes: bool = False,
+    force: bool = False,
+) -> dict[str, Any]:
+    """Returns the plan, for JSON. Without `names`, it deploys all hosts."""
+    settings, path = site.settings, site.directory / CLUSTER_FILE
     config = load(path)
     with ExitStack() as stack:
-        if as_json:
+        if settings.as_json:
             stack.enter_context(redirect_stdout(sys.stderr))
-        surveys, unreachable = _survey_hosts(stack, hosts, ask=ask)
-        changes = _plan_hosts(surveys, unreachable, config.cluster.id, hosts, package, wheels)
-        notes = []
+            stack.callback(setattr, settings, "output", settings.output)
+            settings.output = "table"
+        surveys, changes = plan_hosts(site, names, wheels or {})
+        if not force:
+            _refuse_to_undo(site, surveys, changes)
+        pins, timing = versions.choose(surveys), None
+        notes = [f'{name} gets version = "{one}" in deploy.toml' for name, one in pins.items()]
+        notes += [
+            f"{file} has a key or a password, and git does not ignore it; add it to .gitignore"
+            for file in exposed_secrets(site.directory)
+        ]
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
             click.echo("measuring the hosts", err=True)
-            if timing := propose(path, measure(list(surveys), config)):
+            if timing := propose(path, measure([*map(site.connect, surveys)], config)):
                 notes.append(_describe_proposal(timing))
-                if not (dry_run or timing.obstacle):
-                    with all_or_nothing() as edits:
-                        edits.append(path, timing.section)
-                        hosts = list(directory.load(path.parent).hosts)
-                        changes = _plan_hosts(
-                            surveys, [], config.cluster.id, hosts, package, wheels
-                        )
+        checks = stack.enter_context(ExitStack())
+        if not dry_run and (pins or (timing and not timing.obstacle)):
+            edits = checks.enter_context(all_or_nothing())  # A refusal below undoes them.
+            versions.pin(edits, site.directory, pins)
+            if timing and not timing.obstacle:
+                edits.append(path, timing.section)
+            surveys, changes = plan_hosts(site, names, wheels or {})
         gate = stack.enter_context(closing(HealthGate(settings, load(path).timing.timeout_factor)))
         steps = [step for host in changes for step in host.plan.steps]
         new = sum(s.unit.kind == "node" and not s.running for s in steps) == len(config.nodes)
@@ -71,7 +80,7 @@ def deploy_hosts(
             "hosts": [
                 {
                     "name": host.name,
-                    "changes": list(dict.fromkeys(host.plan.describe(package.version))),
+                    "changes": list(dict.fromkeys(host.plan.describe(host.version))),
                     "notes": host.plan.notes,
                 }
                 for host in changes
@@ -86,6 +95,9 @@ def deploy_hosts(
             click.echo(_note(f"the cluster's state is unknown: {gate.why_unknown}"))
             if not needed:
                 raise Unavailable("the hosts match the directory, but the cluster does not work")
+        checks.close()
+        if not dry_run:
+            _record(site, surveys, changes)
         if needed and not dry_run:
             click.echo()
             try:
@@ -97,45 +109,71 @@ def deploy_hosts(
                 raise
         result = "The hosts match the directory." if needed else "Nothing to change."
         click.echo(colorize("Dry run, nothing changed." if dry_run and needed else result, GOOD))
-    if as_json:
-        settings.show_json({"dry_run": dry_run, "changed": needed and not dry_run, **plan})
+    return {"dry_run": dry_run, "changed": needed and not dry_run, **plan}
 
 
-def _survey_hosts(
-    stack: ExitStack, hosts: list[Host], *, ask: bool
-) -> tuple[dict[Connection, Survey], list[str]]:
-    """Also returns the errors of the hosts that could not be surveyed."""
-    surveys, problems = {}, []
-    for host in hosts:
-        click.echo(f"checking {host.name} ({printable(host.ssh)})", err=True)
-        try:
-            connection = Connection(host, _ask_password if ask else None)
-            stack.callback(connection.close)
-            surveys[connection] = take_survey(connection, host)
-        except HostError as error:
-            problems.append(error.message)
-    return surveys, problems
-
-
-def _plan_hosts(
-    surveys: dict[Connection, Survey],
-    unreachable: list[str],
-    cluster_id: str,
-    hosts: list[Host],
-    package: Package,
-    wheels: dict[str, bytes],
-) -> list[HostChanges]:
-    """Raises HostError with the problems of all hosts."""
-    changes, problems = [], list(unreachable)
-    for connection, survey in surveys.items():
-        host = next(host for host in hosts if host.name == connection.host.name)
-        plan = plan_host(host, survey, package, cluster_id, SystemClock().wall_ms() // 1000)
+def plan_hosts(
+    site: Site, names: tuple[str, ...], wheels: dict[str, bytes]
+) -> tuple[dict[Host, Survey], list[HostChanges]]:
+    """Changes nothing. Raises HostError with the problems of all hosts."""
+    surveys, problems = site.survey(select_hosts(site.load(), names))
+    changes, code, config = [], package.build_package(), load(site.directory / CLUSTER_FILE)
+    for host, survey in surveys.items():
+        plan = plan_host(host, survey, code, config.cluster.id, SystemClock().wall_ms() // 1000)
         problems += [f"{host.name}: {problem}" for problem in plan.problems]
-        changes.append(HostChanges(connection, plan, package, wheels))
-    if problems:
-        lines = ["nothing was changed, because of these problems:", *problems]
-        raise HostError("\n  ".join(lines), next="coordctl deploy, with --host to leave a host out")
-    return changes
+        changes.append(HostChanges(site.connect(host), plan, code, wheels))
+    refuse(problems, next="coordctl deploy, with --host to leave a host out")
+    tunnels = {} if site.settings.endpoints else find_tunnels(site.directory / DEPLOY_FILE, config)
+    if len(tunnels) == len(config.nodes) and not any(one.can_log_in() for one in tunnels.values()):
+        raise HostError(
+            "nothing was changed, because only ssh reaches the nodes, and it cannot log in again "
+            "without a prompt: use ssh-agent or ssh's ControlMaster, or open the nodes' gRPC port"
+        )
+    return surveys, changes
+
+
+def _refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
+    if any(host.plan.changes_files for host in changes):
+        site.refuse_if_outdated(surveys)
+    refuse(
+        [
+            f"{host.name}: {file.source} has an earlier password; git does not bring the new one"
+            for host, survey in surveys.items()
+            for file in {file for unit in host.units for file in unit.files}
+            if survey.had(file)
+        ],
+        next="get that file from whoever changed it, or go back to it: coordctl deploy --force",
+    )
+    # Hosts of an earlier release have no record, and a section may be deleted by hand.
+    revoked = {name for host in changes for name in host.plan.revoked}
+    refuse(
+        [
+            f"{host.name}: {step.unit.name} runs, and would lose its access rule. Stop it, fetch "
+            f"the current directory, or run: coordctl service remove {step.unit.instance}"
+            for host in changes
+            for step in host.plan.steps
+            if not step.unit.files and f"{step.unit.instance}@{host.name}" in revoked
+        ],
+        next="to remove the rule anyway: coordctl deploy --force",
+    )
+
+
+def _record(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
+    """Before the first change, because a deployment that has stopped must not be undone either."""
+    deployment, unknown = site.load(), site.unknown_deployments(surveys)
+    new = [history.new_deployment(site.directory)] * any(h.plan.changes_files for h in changes)
+    if unknown and not new and len(surveys) < len(deployment.hosts):
+        return  # It may differ on the other hosts.
+    try:
+        for line in (*unknown, *new):
+            history.remember(site.directory, line)
+    except ConfigError as error:
+        click.echo(_note(f"{error.message}; the next deployment may need --force"))
+    for host, survey in surveys.items():
+        if new:
+            site.connect(host).call("record", "deployment", *new)
+        if (origin := describe_origin(deployment, host)) != survey.get("host", "origin"):
+            site.connect(host).call("record", "origin", origin)
 
 
 def _describe_proposal(timing: Proposal) -> str:
@@ -160,10 +198,6 @@ def _refuse_partial_installation(changes: list[HostChanges], gate: HealthGate) -
             "of its nodes run",
             next="coordctl deploy, without --host",
         )
-
-
-def _ask_password(prompt: str) -> str:
-    return str(click.prompt(prompt, hide_input=True, err=True))
 
 
 def _compare_settings(settings: CliSettings) -> list[str]:

@@ -20,7 +20,7 @@ from coord.config.diff import Action as ConfigAction
 from coord.deployment.changes import HostChanges
 from coord.deployment.plan import Action, Step
 from coord.deployment.survey import MemberName
-from coord.errors import Unavailable
+from coord.errors import CoordError, Rejected, Unavailable
 from coord.system.clock import monotonic_s, sleep
 
 REPORT_S = 2.0
@@ -91,6 +91,7 @@ class Rollout:
         if plan.packages:
             click.echo(f"{host.name}: installing {', '.join(plan.packages)}")
             host.install_packages()
+        host.mask_services()
         host.create_users()
         if plan.install:
             click.echo(f"{host.name}: installing coord")
@@ -258,7 +259,10 @@ class Rollout:
 
         self._restart_programs(tasks)
         while waiting := [task for task in tasks if self._must_restart(task.step)]:
-            self._restart_agent(min(waiting, key=lambda task: self._owns(task.step)))
+            changed = [
+                task for task in tasks if task not in waiting and task.step.unit.idle_standbys
+            ]
+            self._restart_agent(min(waiting, key=lambda task: self._owns(task.step)), changed)
         for host, step in tasks:
             host.finish(step)
         self._await_successors(groups)
@@ -323,25 +327,66 @@ class Rollout:
             )
             self._gate.wait()
 
-    def _restart_agent(self, task: Task) -> None:
-        gate = self._gate
+    def _restart_agent(self, task: Task, untried: list[Task]) -> None:
+        """A primary keeps its files until its successor works. `untried` are the standbys that have
+        new files, but have not run the program with them."""
         if self._owns(task.step):  # A standby that was just restarted may not be promotable yet.
             self._await_successors({group for group, _ in task.step.members})
-        if task.step.verb == "restart":
-            for name in task.step.members:
-                self._plan_restart(*name)  # A refusal comes before the files change.
-            self._apply(task)
-        for group, member in task.step.members:
-            for planned in self._plan_restart(group, member):
+        for name in task.step.members:
+            for planned in self._plan_restart(*name):
                 if planned.method == "switchover":
-                    task.say(f"switching {group} over")
-                    slot = gate.member((group, member)).slots[0]
-                    _invoke(switchover, group=group, slot=slot, reason=REASON)
-            for planned in self._plan_restart(group, member):
+                    self._switch_over(task, name, untried)
+            for planned in self._plan_restart(*name):
                 if planned.downtime:
-                    self._confirm(task, (group, member), planned.downtime)
+                    self._confirm(task, name, planned.downtime)
+        if task.step.verb == "restart":
+            self._apply(task)
         self._restart(task)
         self._await([task], hold_s=CHECKS_S)
+
+    def _switch_over(self, task: Task, name: MemberName, untried: list[Task]) -> None:
+        gate, group = self._gate, name[0]
+        slot = gate.member(name).slots[0]
+        task.say(f"switching {group} over")
+        try:
+            _invoke(switchover, group=group, slot=slot, reason=REASON)
+        except CoordError as error:  # The new program may only be slow to start.
+            if isinstance(error, Rejected) or not untried:
+                raise
+
+        def failures() -> Iterator[str]:
+            if slot in gate.member(name).slots:
+                yield f"{group} is on {name[1]} again"
+            for other in (one for _, step in untried for one in step.members):
+                if gate.member(other).health == types_pb2.HEALTH_FAILED:
+                    yield f"the new version fails on {other[1]}"
+
+        try:
+            gate.wait(failures, hold_s=CHECKS_S, hopeless=lambda: any(failures()))
+        except NotHealthy as error:
+            suspects = [other for other in untried if self._has_problem(other.step)]
+            if not (untried and (suspects or any(failures()))) or gate.member(name).state != "live":
+                raise  # The new version is not the cause, or the old primary cannot take over.
+            suspect = (suspects or untried)[0]
+            log = suspect.host.log(suspect.step.unit)
+            self._roll_back(untried)
+            result = "The previous files are back."
+            if not all(
+                step.write or step.remove for _, step in untried
+            ):  # An earlier run did that.
+                result = "A standby still has the new files, so correct the directory soon."
+            raise NotHealthy(f"{error.message}{log}\n  {result}") from None
+
+    def _roll_back(self, tasks: list[Task]) -> None:
+        """The member that has the role stops last, so that only the old primary can take it."""
+        for task in sorted(tasks, key=lambda task: self._owns(task.step)):
+            task.say(f"putting back the files of {task.step.unit.name}")
+            task.host.systemctl("stop", task.step.unit)
+        for task in tasks:
+            task.host.undo(task.step)
+            self._restart(task)
+        with suppress(NotHealthy):
+            self._gate.wait(hold_s=REPORT_S)
 
     def _plan_restart(self, group: str, member: str) -> list[types_pb2.RestartStep]:
         """What `coordctl restart` would do. Raises Conflict if the group cannot spare it."""

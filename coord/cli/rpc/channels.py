@@ -1,7 +1,7 @@
 """gRPC channels to the nodes, connected concurrently and used in the order they become ready."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 
 import grpc
 
@@ -17,6 +17,8 @@ from coord.client.transport.tls_files import TlsFiles
 
 REPLY_BYTES_MAX = 1 << 30
 """A backup holds the whole state."""
+TUNNEL_FACTOR = 4
+"""Added to the timeout factor, because a connection begins with ssh's login."""
 PROBE_METHOD = "/coord.api.v1.AdminService/GetStatus"
 
 
@@ -28,16 +30,22 @@ class CliChannels:
     """One channel per endpoint, opened on first use."""
 
     def __init__(
-        self, endpoints: Sequence[str], files: TlsFiles | None = None, timeout_factor: float = 1
+        self,
+        endpoints: Sequence[str],
+        files: TlsFiles | None = None,
+        timeout_factor: float = 1,
+        tunnels: Mapping[str, str] | None = None,
     ) -> None:
-        """`timeout_factor`: see `config.Timing`."""
+        """`timeout_factor`: see `config.Timing`. `tunnels`: gRPC's target for an endpoint."""
+        self._tunnels = tunnels or {}
+        self._connect_factor = timeout_factor + TUNNEL_FACTOR * bool(tunnels)
         self.timeout_factor = timeout_factor
         self.endpoints = tuple(endpoints)
         self.files = files
         self._credentials = files.credentials() if files else None
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._options = {
-            **with_longer_timeouts(OPTIONS, timeout_factor),
+            **with_longer_timeouts(OPTIONS, self._connect_factor),
             "grpc.max_receive_message_length": REPLY_BYTES_MAX,
         }
 
@@ -57,7 +65,10 @@ class CliChannels:
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         if endpoint not in self._channels:
-            self._channels[endpoint] = open_channel(endpoint, self._credentials, self._options)
+            target, options = self._tunnels.get(endpoint, endpoint), self._options
+            if target != endpoint:
+                options = options | {"grpc.ssl_target_name_override": endpoint}
+            self._channels[endpoint] = open_channel(target, self._credentials, options)
         return self._channels[endpoint]
 
     async def next_round(self) -> None:
@@ -69,7 +80,7 @@ class CliChannels:
             self._channels.clear()
 
     async def _connect(self, endpoint: str) -> tuple[str, grpc.aio.Channel | Unreachable]:
-        channel, timeout_s = self.channel(endpoint), CONNECT_TIMEOUT_S * self.timeout_factor
+        channel, timeout_s = self.channel(endpoint), CONNECT_TIMEOUT_S * self._connect_factor
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
@@ -77,7 +88,10 @@ class CliChannels:
                     if state is grpc.ChannelConnectivity.READY:
                         return endpoint, channel
                     if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                        return endpoint, Unreachable(await self._diagnose(channel))
+                        cause = await self._diagnose(channel)
+                        if endpoint in self._tunnels:  # It closes the connection for any cause.
+                            cause = f"the node cannot be reached through ssh, or: {cause}"
+                        return endpoint, Unreachable(cause)
                     await channel.wait_for_state_change(state)
         except TimeoutError:
             return endpoint, Unreachable(f"no answer within {timeout_s:.0f} s")

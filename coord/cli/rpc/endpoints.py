@@ -48,8 +48,14 @@ def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> Cl
             raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
         if problem := files.find_problem():
             click.echo(f"warning: the TLS files will not work: {problem}", err=True)
+    tunnels = {}
+    deploy_file = (settings.config or DEFAULT_CONFIG).with_name("deploy.toml")
+    if config and not settings.endpoints and os.path.exists(deploy_file):
+        from coord.cli.rpc.tunnel import find_tunnels
+
+        tunnels = {node: one.target for node, one in find_tunnels(deploy_file, config).items()}
     return ClusterClient(
-        CliChannels(endpoints, files, config.timing.timeout_factor if config else 1),
+        CliChannels(endpoints, files, config.timing.timeout_factor if config else 1, tunnels),
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
         expected=expected_cluster(settings.cluster),

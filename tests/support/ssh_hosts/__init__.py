@@ -26,7 +26,7 @@ mount -t tmpfs none /run
 mkdir -p /run/systemd/system /run/units /usr/local/sbin /etc/systemd/system
 echo ID=debian >/run/os-release
 mount --bind /run/os-release /etc/os-release
-for name in systemctl journalctl apt-get dpkg-query python3 sync; do
+for name in systemctl journalctl apt-cache apt-get dpkg-query python3 sync; do
   ln -sf "$2/programs" /usr/local/sbin/$name
 done
 ln -s "$3" /run/bin
@@ -36,6 +36,18 @@ exec cat
 """
 
 
+def separate(directory, first_port):
+    """The hosts share a network, and a process table in which agents find programs by path."""
+    for path in directory.rglob("*.toml"):
+        text = re.sub(
+            r"(127\.0\.0\.(\d)):7(\d)01",
+            lambda found: f"{found[1]}:{first_port + 3 * int(found[3]) + int(found[2])}",
+            path.read_text(),
+        )
+        own = rf'\1/{path.parent.name}-{first_port}"'
+        path.write_text(re.sub(r'(coord-agent/\w+)"', own, text))
+
+
 class Hosts:
     def __init__(self, folder, addresses):
         """Put `folder` first on PATH."""
@@ -43,15 +55,17 @@ class Hosts:
         (folder / "ssh").symlink_to(HERE / "programs")
         (folder / "mounts").mkdir()
         for number, address in enumerate(addresses, 1):
-            arguments = (folder / "mounts", HERE, Path(sys.executable).parent)
-            holder = subprocess.Popen(
-                ["unshare", "--mount", "sh", "-c", PREPARE, "sh", *arguments],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-            )
-            self.holders[f"n{number}"] = holder
-            assert holder.stdout.readline() == b"ready\n"
-            (folder / address).write_text(str(holder.pid))
+            self.add(f"n{number}", address)
+
+    def add(self, host, address):
+        arguments = (self.folder / "mounts", HERE, Path(sys.executable).parent)
+        holder = self.holders[host] = subprocess.Popen(
+            ["unshare", "--mount", "sh", "-c", PREPARE, "sh", *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        assert holder.stdout.readline() == b"ready\n"
+        (self.folder / address).write_text(str(holder.pid))
 
     def path(self, host, path):
         return Path(f"/proc/{self.holders[host].pid}/root{path}")
@@ -72,11 +86,13 @@ class Hosts:
             log.write_text("")
         return [f"{host} {call}" for _, call, host in sorted(calls) if re.search(pattern, call)]
 
-    def close(self):
-        namespaces = {os.readlink(f"/proc/{one.pid}/ns/mnt") for one in self.holders.values()}
+    def close(self, *hosts):
+        """Destroys these hosts, or all."""
+        holders = [self.holders.pop(host) for host in hosts or list(self.holders)]
+        namespaces = {os.readlink(f"/proc/{one.pid}/ns/mnt") for one in holders}
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 if os.readlink(process / "ns/mnt") in namespaces:
                     os.kill(int(process.name), signal.SIGKILL)
-        for holder in self.holders.values():
+        for holder in holders:
             holder.communicate()

@@ -343,6 +343,10 @@ def format_headline(records: Records) -> str:
             value("starved.starved.roles_lost"),
             "",
         ],
+        "leases until all serve again after a stall at that load, worst run": [
+            value("starved.starved.recover_leases"),
+            "",
+        ],
         "CPU per heartbeat, 1,000 members, TLS": compare(
             "members-tls.{}.cpu_ms_per_heartbeat", etcd, "ms"
         ),

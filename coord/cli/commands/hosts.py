@@ -1,0 +1,116 @@
+"""`coordctl replace-host`, `recover` and `uninstall`: for a cluster that `deploy` has installed."""
+
+import shlex
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from coord.cli.commands.deploy import delete_data_option, hosts_option, wheels_option, yes_option
+from coord.cli.options import DIRECTORY, CliSettings, Command
+from coord.errors import ConfigError
+from coord.system import SystemRandomSource
+
+
+@click.command("replace-host", cls=Command)
+@click.argument("name")
+@click.argument("address", metavar="[[USER@]ADDRESS]", default="")
+@wheels_option
+def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | None) -> None:
+    """Install a new machine in place of a lost host.
+
+    Give ADDRESS if the new machine has another one. The command refuses while the old host's node
+    or members still run, and if the new machine already has the node's files.
+
+    \b
+    Examples:
+      coordctl replace-host n3
+      coordctl replace-host n3 anna@10.0.0.4
+    """
+    from coord.api.v1.admin_pb2 import AddNodeRequest, AddNodeResponse
+    from coord.cli.rollout.gate import HealthGate
+    from coord.cli.rollout.session import deploy_hosts, plan_hosts
+    from coord.cli.rollout.site import Site, refuse, select_hosts
+    from coord.config import load
+    from coord.deployment.changes import read_wheels
+    from coord.deployment.edits import all_or_nothing
+    from coord.deployment.new_host import parse_host
+    from coord.deployment.replacement import move_host
+
+    site, dependencies = Site(settings), read_wheels(wheels) if wheels else {}
+    (old,) = select_hosts(deployment := site.load(), [name])
+    with closing(HealthGate(settings)) as gate:
+        gate.begin(())
+        node, alive = gate.node(name), gate.running_on(old)
+        refuse([f"{name} still runs {one}; turn that machine off" for one in alive])
+        refuse([] if gate.status else [gate.why_unknown])
+        with all_or_nothing() as edits:
+            if address:
+                move_host(edits, deployment, old, parse_host(address, name))
+            surveys, changes = plan_hosts(site, (), {})
+            site.refuse_if_outdated(surveys)
+            if node and not any(host.name == name and host.plan.new_node for host in changes):
+                refuse(
+                    [f"{name} already has a node's files; to go on with it, run: coordctl deploy"]
+                )
+        if node:
+            new = load(deployment.config_path).node(name)
+            request = AddNodeRequest(
+                name=name, replace=True, peer=new.peer, api=new.api, http=new.http
+            )
+            request.request_id = SystemRandomSource().token(12).hex()
+            gate.client().call(request, AddNodeResponse)
+    deploy_hosts(site, wheels=dependencies)
+    settings.show_result({"host": name}, [f"Replaced {name}. Do not start the old machine again."])
+
+
+@click.command(cls=Command)
+@click.argument("directory", type=DIRECTORY)
+@click.argument("host", metavar="[USER@]HOST")
+def recover(settings: CliSettings, directory: Path, host: str) -> None:
+    """Rebuild a cluster's lost directory from its hosts.
+
+    HOST is any host with a node, and names the others. No host has the CA's key, so the directory
+    gets a new CA and new certificates, which `coordctl deploy` then installs. The command changes
+    no host.
+
+    \b
+    Example:
+      coordctl recover shop anna@10.0.0.1
+    """
+    from coord.cli.rollout.site import Site
+    from coord.deployment.inventory import destination_host
+    from coord.deployment.model import Host
+    from coord.deployment.recovery import recover_directory
+
+    if not (address := destination_host(host)):
+        raise ConfigError(f"{host!r} is not a destination for ssh, such as anna@10.0.0.1")
+    warnings = recover_directory(directory, Host(address, host, ()), Site(settings).connect)
+    lines = [
+        *(f"warning: {warning}" for warning in warnings),
+        f"Wrote {directory}, with a new CA. Give certs/ca.crt to your clients. Next:",
+        f"  cd {shlex.quote(str(directory))}",
+        "  coordctl deploy",
+    ]
+    settings.show_result({"directory": str(directory), "warnings": warnings}, lines)
+
+
+@click.command(cls=Command)
+@hosts_option
+@delete_data_option
+@yes_option
+def uninstall(settings: CliSettings, names: tuple[str, ...], delete_data: bool, yes: bool) -> None:
+    """Stop all services and nodes, and remove coord from the hosts.
+
+    The data, the users and Debian's packages stay, so `coordctl deploy` brings the cluster back.
+
+    \b
+    Example:
+      coordctl uninstall
+    """
+    from coord.cli.rollout.removal import uninstall_hosts
+    from coord.cli.rollout.site import Site, select_hosts
+
+    hosts = select_hosts((site := Site(settings)).load(), names)
+    lines = uninstall_hosts(site, hosts, delete_data=delete_data, yes=yes)
+    settings.show_result({"hosts": [host.name for host in hosts]}, lines)

@@ -1,0 +1,154 @@
+"""Changes of a deployed database that take several deployments, or need its primary.
+
+Each begins by deploying the directory as it is, so it continues where an earlier run has stopped.
+"""
+
+import re
+from contextlib import closing
+
+import click
+
+from coord.cli.output.prompts import confirm_or_exit
+from coord.cli.rollout.gate import HealthGate
+from coord.cli.rollout.session import deploy_hosts, plan_hosts
+from coord.cli.rollout.site import Site, refuse
+from coord.config import load
+from coord.config.load import read_text
+from coord.deployment import inventory, versions
+from coord.deployment.database import Database
+from coord.deployment.database_tls import DatabaseTls, has_own_rules
+from coord.deployment.edits import Edits, all_or_nothing
+from coord.deployment.git import IGNORED
+from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
+from coord.deployment.model import Host, Unit
+from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
+from coord.deployment.survey import ask
+from coord.errors import ConfigError, NotFound, Unavailable
+from coord.system import SystemRandomSource
+
+REPLAY_S = 3.0
+"""Until the standbys have reported that they still follow."""
+
+
+def open_database(site: Site, service: str, name: str = "") -> Database:
+    """On the service's primary."""
+    agents = _agents(site, service)
+    with closing(HealthGate(site.settings)) as gate:
+        gate.begin(())
+        for host, unit in agents.items():
+            if gate.member((service, unit.member)).slots:
+                return Database(site.connect(host), unit, name)
+    raise Unavailable(f"{service} has no primary" if gate.status else gate.why_unknown)
+
+
+def secure_service(site: Site, name: str, *, yes: bool) -> None:
+    listed = inventory.read(inventory.find(site.directory), load(site.directory / CLUSTER_FILE))
+    if not (service := next((one for one in listed.services if one.name == name), None)):
+        raise NotFound(f"deploy.toml has no service '{name}'")
+    tls = DatabaseTls(site.directory, service)
+    steps = tls.remaining_steps()
+    with all_or_nothing() as edits:
+        if tls.has_begun:
+            tls.issue_certificates(edits)
+        if steps and tls.kind == "postgres":
+            refuse([*filter(None, (_own_rules(site, *one) for one in _agents(site, name).items()))])
+        if not yes:
+            refusal = ", and then refuse its clients that use no TLS" * bool(steps)
+            confirm_or_exit(f"Switch {name} over where needed{refusal}?")
+        site.refuse_if_outdated(plan_hosts(site, (), {})[0])
+    deploy_hosts(site, yes=yes)
+    folder = site.directory / ServicePaths(name).source
+
+    def isolate(edits: Edits) -> None:
+        for path in folder.glob(f"{DROP_INS['agent']}/*.conf"):
+            lines = r"(?m)^(# The group coord may enter.*|SupplementaryGroups=coord\r?)\n"
+            edits.replace(path, re.sub(lines, "", read_text(path)))
+        _ignore_secrets(edits, site, name)
+        if tls.kind and not service.version:
+            versions.pin(edits, site.directory, {name: UNPINNED})
+
+    for step in (*steps, isolate):
+        with all_or_nothing() as edits:
+            step(edits)
+            site.load()
+        deploy_hosts(site, yes=yes)
+
+
+def change_agents_password(site: Site, service: str) -> None:
+    """The three steps of docs/how-to/databases/passwords.md."""
+    members = {(service, unit.member) for unit in _agents(site, service).values()}
+    file = site.directory / ServicePaths(service).source / "password"
+    pending, lines = file.with_name(".new-password"), read_text(file).strip().splitlines()
+    if len(lines) != 1 and not pending.exists():
+        raise ConfigError(f"{file} must have one line: finish the change that was begun by hand")
+    deploy_hosts(site)
+    with closing(HealthGate(site.settings)) as gate:
+        gate.members = members
+        gate.wait()
+        if not pending.exists():
+            with all_or_nothing() as edits:
+                _ignore_secrets(edits, site, service)
+                edits.create(pending, _new_password(), secret=True)
+        new = read_text(pending)
+        old = [line for line in lines if line != new]
+        for step in ([*old, new], [new, *old], [new])[lines[0] == new :]:
+            # A standby of PostgreSQL has the old password until it has replayed the change.
+            gate.wait(lambda: (_why_behind(gate, one) for one in members), hold_s=REPLAY_S)
+            with all_or_nothing() as edits:
+                edits.replace(file, "".join(f"{line}\n" for line in step))
+            deploy_hosts(site)
+    pending.unlink()
+
+
+def change_application_password(site: Site, service: str) -> None:
+    """The files come first, so that the server never has a password that nobody knows."""
+    _agents(site, service)
+    folder = site.directory / ServicePaths(service).source
+    old, new = read_text(folder / APP_PASSWORD).strip(), _new_password()
+    deploy_hosts(site)
+    database, secret = open_database(site, service), scram_secret(new)
+    stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])SCRAM-SHA-256\$[^"']+""")
+    with all_or_nothing() as edits:
+        for path in (folder / "first.sql", folder / "users.txt"):
+            if path.exists():
+                text = read_text(path).replace(f"BY '{old}'", f"BY '{new}'")
+                edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
+        edits.replace(folder / APP_PASSWORD, f"{new}\n")
+    click.echo("changing the password; if that fails, run this command again", err=True)
+    if database.kind == "postgres":
+        database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
+    else:
+        database.execute(f"ALTER USER `{database.name}` IDENTIFIED BY '{new}'")
+    deploy_hosts(site)
+
+
+def _agents(site: Site, service: str) -> dict[Host, Unit]:
+    agents = site.load().units(service, "agent")
+    if not any(unit.database for unit in agents.values()):
+        raise NotFound(f"deploy.toml has no service '{service}' that is a database")
+    return agents
+
+
+def _own_rules(site: Site, host: Host, unit: Unit) -> str:
+    path = f"{unit.data}/pg_hba.conf"
+    text = ask(site.connect(host), [("text", path)]).get("text", path)
+    return f"{host.name}: {path} was edited; add TLS by hand" if has_own_rules(text) else ""
+
+
+def _why_behind(gate: HealthGate, name: tuple[str, str]) -> str:
+    lag_s = gate.member(name).replication.lag_ms / 1000
+    return f"{'/'.join(name)} is {lag_s:.0f} s behind" if lag_s >= 1 else ""
+
+
+def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
+    """The lists of an earlier release lack some patterns."""
+    for folder, wanted in ((".", IGNORED), (ServicePaths(service).source, IGNORED_SECRETS)):
+        if (path := site.directory / folder / ".gitignore").exists():
+            present = read_text(path).splitlines()
+            edits.append(
+                path, "".join(f"{one}\n" for one in wanted.splitlines() if one not in present)
+            )
+
+
+def _new_password() -> str:
+    return SystemRandomSource().token(16).hex()

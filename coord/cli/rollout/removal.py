@@ -1,0 +1,163 @@
+"""Stops services for good, and removes them or all of coord from the hosts."""
+
+import re
+from contextlib import closing, suppress
+from pathlib import Path
+
+import click
+
+from coord.api.v1 import admin_pb2
+from coord.cli.output.prompts import confirm_or_exit
+from coord.cli.rollout.gate import HealthGate
+from coord.cli.rollout.session import deploy_hosts
+from coord.cli.rollout.site import Site, refuse
+from coord.config import load
+from coord.config.load import parse
+from coord.deployment import removal
+from coord.deployment.edits import toml
+from coord.deployment.layout import ServicePaths
+from coord.deployment.model import Host, Unit
+from coord.deployment.plan import check_cluster
+from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, unit_named
+from coord.errors import NotFound, Unavailable
+
+Placed = tuple[Host, Unit]
+
+
+def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> list[str]:
+    """Returns the lines of its result. Each step can be repeated."""
+    surveys = _survey(site, list(site.load().hosts))
+    units = [one for one in _units(surveys) if one[1].kind != "node" and _service(one[1]) == name]
+    if not units:
+        raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
+    deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
+    with closing(HealthGate(site.settings)) as gate:
+        if deployed:
+            gate.begin(())
+            if not gate.status:
+                raise Unavailable(f"nothing was changed, because {gate.why_unknown}")
+        _confirm(f"Stop and remove {name}", surveys, units, delete_data=delete_data, yes=yes)
+        lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+        if gate.group(name).name:
+            request = admin_pb2.DeleteGroupRequest(name=name)
+            with suppress(NotFound):
+                gate.client().call(request, admin_pb2.DeleteGroupResponse)
+    kept = removal.remove_service(site.directory, name).relative_to(site.directory)
+    if deployed:
+        deploy_hosts(site, yes=yes)
+    return [*lines, f"Removed {name}. Its files and passwords are in {kept}/, which git ignores."]
+
+
+def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bool) -> list[str]:
+    """Returns the lines of its result."""
+    surveys = _survey(site, hosts)
+    units = _units(surveys)
+    refuse(
+        [
+            f"{host.name}: it runs {unit.name}, which was installed by hand; stop and disable it"
+            for host, unit in _units(surveys, foreign=True)
+            if (host, unit) not in units and surveys[host].is_running(unit.name)
+        ]
+    )
+    with closing(HealthGate(site.settings)) as gate:
+        gate.look()
+        others = (host for host in site.load().hosts if host not in hosts)
+        refuse(
+            [
+                f"{host.name} is left out, but still runs {one}"
+                for host in others
+                for one in gate.running_on(host)
+            ]
+        )
+        _confirm(
+            "Stop all services and remove coord", surveys, units, delete_data=delete_data, yes=yes
+        )
+        lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+    for host in hosts:
+        site.connect(host).call("uninstall")
+    return [*lines, f"Removed coord from {', '.join(host.name for host in hosts)}."]
+
+
+def _survey(site: Site, hosts: list[Host]) -> dict[Host, Survey]:
+    surveys, problems = site.survey(hosts)
+    cluster_id = load(site.load().config_path).cluster.id
+    for host, survey in surveys.items():
+        problems += [f"{host.name}: {problem}" for problem in check_cluster(survey, cluster_id)]
+    refuse(problems)
+    site.refuse_if_outdated(surveys)
+    return surveys
+
+
+def _units(surveys: dict[Host, Survey], *, foreign: bool = False) -> list[Placed]:
+    """Those of the directory and of earlier deployments. With `foreign`, also all others."""
+    found = []
+    for host, survey in surveys.items():
+        known = {unit.name: unit for unit in host.units}
+        others = (name for name in survey.units() if foreign or survey.get("written", name))
+        found += [(host, known.get(name) or unit_named(name)) for name in sorted({*known, *others})]
+    return found
+
+
+def _service(unit: Unit) -> str:
+    return re.sub(r"\.read$", "", unit.instance)
+
+
+def _folders(unit: Unit, survey: Survey) -> list[str]:
+    """Its data, according to the host. A path that was never deployed may be another program's."""
+    state, text = f"/var/lib/coord-{unit.kind}/{unit.instance}", survey.get("text", main_file(unit))
+    if unit.kind == "node":
+        return [str(parse(text, Path(CLUSTER_FILE)).storage.dir / unit.instance)] if text else []
+    if unit.kind == "router":
+        return [state]
+    has_run = unit.data and toml(unit.data) in text and survey.get("written", unit.name)
+    return [*[unit.data] * bool(has_run), ServicePaths(unit.instance).home, state]
+
+
+def _confirm(
+    action: str, surveys: dict[Host, Survey], units: list[Placed], *, delete_data: bool, yes: bool
+) -> None:
+    if not yes:
+        for host, unit in units if delete_data else ():
+            click.echo(
+                f"{host.name}: delete {', '.join(_folders(unit, surveys[host])) or 'nothing'}",
+                err=True,
+            )
+        hosts = ", ".join(dict.fromkeys(host.name for host, _ in units))
+        confirm_or_exit(
+            f"{action}, and {'DELETE' if delete_data else 'keep'} the data, on {hosts}?"
+        )
+
+
+def _remove_units(
+    site: Site,
+    surveys: dict[Host, Survey],
+    units: list[Placed],
+    gate: HealthGate,
+    *,
+    delete_data: bool,
+) -> list[str]:
+    """A primary stops after its standbys, so that there is no failover."""
+
+    def is_primary(host: Host, unit: Unit) -> bool:
+        return any(gate.member(name).slots for name in surveys[host].members.get(unit.name, ()))
+
+    units.sort(key=lambda one: (("router", "agent", "node").index(one[1].kind), is_primary(*one)))
+    for host, unit in units:
+        survey = surveys[host]
+        if (
+            survey.get("active", unit.name) != "inactive"
+            or survey.get("enabled", unit.name) == "enabled"
+        ):
+            click.echo(f"{host.name}: stopping {unit.name}", err=True)
+            site.connect(host).call("stop", unit.name)
+    lines = []
+    for host, unit in units:
+        folders = _folders(unit, surveys[host])
+        # A router's state is only copies, some of them secret.
+        if delete_data or unit.kind == "router":
+            site.connect(host).call("delete", *folders)
+        elif folders:
+            role = ", the last primary," * is_primary(host, unit)
+            lines.append(f"{host.name}{role} keeps {folders[0]}.")
+        site.connect(host).call("forget", unit.name, *(file.path for file in unit.files))
+    return lines

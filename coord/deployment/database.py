@@ -1,0 +1,97 @@
+"""Runs SQL, backups and restores on a service's primary. database.sh is the host's side."""
+
+import io
+import os
+import re
+import tomllib
+from importlib.resources import files
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import IO
+
+from coord.deployment.edits import refuse_existing
+from coord.deployment.model import Unit
+from coord.deployment.service_texts import NewService
+from coord.deployment.ssh import Connection, HostError
+from coord.errors import ConfigError
+from coord.net.addresses import split_address
+
+
+class Database:
+    """Raises CoordError."""
+
+    def __init__(self, connection: Connection, agent: Unit, name: str = "") -> None:
+        self.name = name or NewService(name=agent.instance).application
+        self.kind = agent.database
+        if not re.fullmatch(r"\w[\w-]*", self.name):
+            raise ConfigError(f"{self.name!r} must consist of letters, digits, _ and -")
+        self._connection = connection
+        self._agent = agent
+
+    def execute(self, sql: str) -> None:
+        self._run("sql", io.BytesIO(sql.encode()), io.BytesIO())
+
+    def save(self, path: Path) -> None:
+        """The file appears only when it is complete."""
+        refuse_existing(path)
+        try:
+            with NamedTemporaryFile(
+                dir=path.parent, prefix=".", suffix=".dump", delete=False
+            ) as draft:
+                try:
+                    self._run("backup", io.BytesIO(), draft)
+                    draft.flush()
+                    os.fsync(draft)
+                    os.rename(draft.name, path)
+                finally:
+                    Path(draft.name).unlink(missing_ok=True)
+        except OSError as error:
+            raise ConfigError(f"cannot write {path}: {error.strerror}") from None
+
+    def check(self, path: Path) -> None:
+        """Other damage in a backup of PostgreSQL undoes the restore."""
+        if self.name in ("mysql", "sys"):
+            raise ConfigError(f"{self.name} belongs to the server, and cannot be restored")
+        with path.open("rb") as file:
+            start = file.read(4000)
+            file.seek(max(0, path.stat().st_size - 200))
+            # Other dumps may write to further databases, or bypass replication.
+            is_whole = b"\n-- Dump completed" in file.read() and not re.search(
+                rb"\nUSE |SQL_LOG_BIN", start
+            )
+        if not (start.startswith(b"PGDMP") if self.kind == "postgres" else is_whole):
+            raise ConfigError(
+                f"{path} is not a whole file from `coordctl service backup` for {self.kind}"
+            )
+
+    def restore(self, path: Path) -> None:
+        try:
+            with path.open("rb") as file:
+                self._run("restore", file, io.BytesIO())
+            if self.kind != "postgres":
+                self.execute(f"ALTER USER IF EXISTS `{self.name}` ACCOUNT UNLOCK")
+        except HostError as error:
+            state = "The database may be incomplete, and its user locked, until a restore succeeds."
+            if self.kind == "postgres":
+                state = "The restore is one transaction, so no part of it takes effect alone."
+            raise HostError(f"{error.message}\n  {state}") from None
+
+    def _run(self, action: str, source: IO[bytes], target: IO[bytes]) -> None:
+        agent = self._agent
+        table = tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[self.kind]
+        user = (f"--reuid={agent.user}", f"--regid={agent.user}", "--init-groups", "--reset-env")
+        script = (files("coord.deployment") / "database.sh").read_text()
+        command = [
+            "env",
+            "--chdir=/etc/coord/agents",
+            "setpriv",
+            *user,
+            "bash",
+            "-c",
+            script,
+            "database.sh",
+            action,
+        ]
+        command += [self.kind, agent.data, str(split_address(agent.address)[1])]
+        command += [table.get("programs", ""), table.get("role", "coord"), table["password_file"]]
+        self._connection.stream(action, [*command, self.name], source, target)

@@ -1,0 +1,56 @@
+"""What git knows of a cluster's directory, and which of its files git must not get."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+IGNORED: Final = """\
+# Secrets, with the copies that editors make of them. Back them up in a safe place.
+*.key
+*.p12
+*.backup
+*.dump
+*~
+*.sw?
+*.bak
+*.orig
+*.save
+\\#*
+"""
+PRIVATE_KEY: Final = re.compile(rb"(?m)^-----BEGIN .*PRIVATE KEY-----")
+READ_BYTES: Final = 1 << 20
+PASSWORD_BYTES_MIN: Final = 12
+"""A shorter one would be found in other files by chance."""
+
+
+def git(directory: Path, *arguments: str) -> str | None:
+    """Its output. None if it fails, as it does outside a repository."""
+    with suppress(OSError, subprocess.CalledProcessError):
+        return subprocess.check_output(
+            ["git", *arguments], cwd=directory, stderr=subprocess.DEVNULL, errors="surrogateescape"
+        ).strip()
+    return None
+
+
+def exposed_secrets(directory: Path) -> Iterator[str]:
+    """The files with a key or a database's password that git has, or that `git add` would take."""
+    files = directory.glob("services/*/*password")
+    passwords = [
+        one for file in files for one in _read(file).split() if len(one) >= PASSWORD_BYTES_MIN
+    ]
+    listed = git(directory, "ls-files", "-z", "--cached", "--others", "--exclude-standard") or ""
+    for name in filter(None, listed.split("\0")):
+        content = _read(directory / name)
+        if PRIVATE_KEY.search(content) or any(one in content for one in passwords):
+            yield name
+
+
+def _read(path: Path) -> bytes:
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(READ_BYTES)
+    return b""

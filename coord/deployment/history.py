@@ -1,0 +1,45 @@
+"""Tells whether a copy of the cluster's directory knows the deployment that the hosts have.
+
+A deployment that changes files gets a line with its time, an id, its author and perhaps a commit.
+The hosts keep the last line, and the directory keeps all of them.
+"""
+
+import os
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from coord.deployment.edits import all_or_nothing
+from coord.deployment.git import git
+from coord.system import SystemClock, SystemRandomSource
+
+HISTORY_FILE: Final = "deployments.txt"
+HEADING: Final = "# `coordctl deploy` adds a line for each deployment. Keep this file in git.\n"
+
+
+def new_deployment(directory: Path) -> str:
+    now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
+    author = "_".join(f"{os.environ.get('USER') or os.getuid()}@{os.uname().nodename}".split())
+    changes = git(directory, "status", "--porcelain", "-unormal", "--", ".", f":!{HISTORY_FILE}")
+    commit = git(directory, "log", "-1", "--format=%H", "--", ".") if changes == "" else ""
+    return f"{now:%FT%TZ} {SystemRandomSource().token(6).hex()} {author} {commit or ''}".strip()
+
+
+def is_known(directory: Path, deployment: str) -> bool:
+    """The commit counts too, because a pipeline that deploys from git commits nothing."""
+    words = deployment.split()
+    with suppress(OSError):
+        if len(words) < 2 or words[1].encode() in (directory / HISTORY_FILE).read_bytes():
+            return True
+    ancestry = ("merge-base", "--is-ancestor", "--end-of-options", words[-1], "HEAD")
+    return len(words) == 4 and git(directory, *ancestry) is not None
+
+
+def remember(directory: Path, deployment: str) -> None:
+    """Raises ConfigError."""
+    path = directory / HISTORY_FILE
+    with all_or_nothing() as edits:
+        if not path.exists():
+            edits.create(path, HEADING)
+        edits.append(path, f"{deployment}\n")

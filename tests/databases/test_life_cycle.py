@@ -1,0 +1,196 @@
+"""The commands of the guide `maintain.md`, on a deployed cluster with a database."""
+
+import os
+import re
+import shutil
+from functools import cache
+
+import psycopg
+import pytest
+
+from coord.cli.rollout import steps
+from coord.daemon.local import _reserve_ports
+from coord.deployment import package
+from tests.support.directories import coordctl, edit, released_directory, tolerate_delays
+from tests.support.ssh_hosts import Hosts, separate
+from tools import polling
+from tools.harness.databases import SQL_ERRORS, wait_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif("COORD_LIFE_CYCLE" not in os.environ, reason="run by scripts/life-cycle"),
+    pytest.mark.needs("namespaces"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="creates users on the hosts"),
+]
+
+ADDRESSES = "127.0.0.1 127.0.0.2 127.0.0.3"
+POSTGRES = pytest.mark.databases("postgres")
+
+
+class Site:
+    """The service `orders` runs on n1 and n2."""
+
+    def __init__(self, cluster, hosts, first_port):
+        self.cluster, self.hosts, self.first_port = cluster, hosts, first_port
+        self.directory = cluster.dir / "shop"
+        self.servers = {"n1": cluster.a, "n2": cluster.b}
+
+    def deploy(self, *, released=False):
+        cluster = self.cluster
+        options = f"--database {cluster.database} --host n1 --host n2 --port 9"
+        if released:
+            released_directory(cluster.dir, ADDRESSES, options)
+        else:
+            coordctl(cluster.dir, f"init shop {ADDRESSES}")
+            self.run(f"service add orders {options}")
+        tolerate_delays(self.directory)
+        separate(self.directory, self.first_port)
+        for name, server in self.servers.items():
+            file = self.directory / f"services/orders/hosts/{name}/agent.toml"
+            edit(file, ':9"', f':{server.port}"')
+            edit(file, '/data"', f'/data-{server.port}"')
+            if cluster.database == "mysql":
+                edit(file, "[mysql]", f'[mysql]\nprograms = "{cluster.bin}"')
+        self.output = self.run("deploy")
+        self.sql("CREATE TABLE t (n int PRIMARY KEY)", tls=not released)
+        self.sql("INSERT INTO t VALUES (1)", tls=not released)
+
+    def run(self, line, code=0):
+        print(f"$ coordctl {line}")
+        print(output := coordctl(self.directory, line, code))
+        return output
+
+    def secret(self, name="app-password"):
+        return (self.directory / "services/orders" / name).read_text().strip()
+
+    def sql(self, statement, *, tls=True, **other):
+        ca, login = (
+            str(self.directory / "certs/ca.crt"),
+            {"user": "orders", "password": self.secret()},
+        )
+        if self.cluster.database == "postgres":
+            login |= {
+                "dbname": "orders",
+                "sslrootcert": ca,
+                "sslmode": "verify-full" if tls else "disable",
+            }
+        else:
+            login |= {"database": "orders", "ssl": {"ca": ca} if tls else None}
+        primary = self.servers[coordctl(self.directory, "role orders").strip()]
+        with primary.connect(**login | other) as connection, connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.description and [row[0] for row in cursor.fetchall()]
+
+    def eventually(self, line):
+        return polling.wait_for(lambda: self.run(line), ignoring=AssertionError, interval_s=1)
+
+    def assert_replicates(self):
+        self.sql("INSERT INTO t VALUES (2)")
+        self.eventually("switchover orders")
+        assert self.sql("SELECT n FROM t ORDER BY n") == [1, 2]
+
+
+@pytest.fixture
+def site(make_cluster, monkeypatch):
+    cluster = make_cluster(node=False)
+    monkeypatch.setenv("PATH", str(cluster.dir), prepend=":")
+    monkeypatch.setattr(steps, "REPORT_S", 1)
+    monkeypatch.setattr(steps, "CHECKS_S", 1)
+    monkeypatch.setattr(package, "build_package", cache(package.build_package))
+    hosts = Hosts(cluster.dir, ADDRESSES.split())
+    reservation, first = _reserve_ports()
+    with reservation:
+        yield Site(cluster, hosts, first)
+        for name in hosts.holders:
+            for log in hosts.path(name, "/run/units").glob("coord-agent*.log"):
+                shutil.copy(log, cluster.dir / f"{name}.log")
+        hosts.close()
+
+
+def test_a_released_directory_catches_up(site):
+    site.deploy(released=True)
+    superuser = {"user": "coord", "password": site.secret("password")}
+    assert site.sql("SELECT 1", tls=False, **superuser) == [1]
+    site.run("service secure orders --yes")
+    for login in ({"tls": False}, superuser):
+        with pytest.raises(SQL_ERRORS, match=r"no encryption|certificate|insecure|Access denied"):
+            site.sql("SELECT 1", **login)
+    site.assert_replicates()
+
+
+def test_passwords_change_and_a_backup_is_restored(site):
+    site.deploy()
+    before = site.secret(), site.secret("password")
+    site.sql("CREATE TABLE big AS SELECT repeat('x', 9000000) AS filler")
+    site.run("service backup orders monday.dump")
+    site.run("service password orders agents")
+    site.run("service password orders application")
+    assert not {site.secret(), *site.secret("password").split()} & set(before)
+    with pytest.raises(SQL_ERRORS):
+        site.sql("SELECT 1", password=before[0])
+    file, current = site.directory / "services/orders/password", site.secret("password")
+    edit(file, current, before[1])
+    assert "earlier password" in " ".join(site.run("deploy", 1).split())
+
+    site.sql("ALTER TABLE t RENAME TO later")
+    (site.directory / "cut.dump").write_bytes((site.directory / "monday.dump").read_bytes()[:-500])
+    site.run(
+        "service restore orders cut.dump --yes", 1 if site.cluster.database == "postgres" else 2
+    )
+    assert site.sql("SELECT n FROM later") == [1]
+    site.run("service restore orders monday.dump --yes")
+    with pytest.raises(SQL_ERRORS, match="later"):
+        site.sql("SELECT n FROM later")
+    assert site.sql("SELECT length(filler) FROM big") == [9_000_000]
+    assert b"later" in (site.directory / "orders-before-restore-1.dump").read_bytes()
+    site.assert_replicates()
+
+
+def test_a_lost_directory_is_recovered_with_a_new_ca(site):
+    site.deploy()
+    password, primary = site.secret(), site.run("role orders")
+    shutil.rmtree(site.directory)
+    coordctl(site.cluster.dir, "recover shop 127.0.0.3")
+    site.run("certs retire")
+    site.run("deploy")
+    assert (site.secret(), site.run("role orders")) == (password, primary)
+    site.assert_replicates()
+
+
+@POSTGRES
+def test_a_lost_host_is_replaced_at_another_address(site):
+    site.deploy()
+    assert "still runs" in site.run("replace-host n2", 1)
+    site.hosts.close("n2")
+    text = re.search(r"postgresql://\S+", site.output)[0]
+    wait_for(lambda: psycopg.connect(text, password=site.secret())).close()
+    site.hosts.add("n2", "127.0.0.4")
+    site.eventually("replace-host n2 127.0.0.4")
+    assert "127.0.0.2" not in site.run("status -o json")
+    site.assert_replicates()
+
+
+@POSTGRES
+def test_data_outlast_an_uninstall_and_are_deleted_only_on_request(site):
+    site.deploy()
+    assert re.search(r'version = "\d+"', (site.directory / "deploy.toml").read_text())
+    site.run("uninstall", 1)
+    assert "still runs" in site.run("uninstall --host n1 --yes", 1)
+    site.run("uninstall --yes")
+    root = site.hosts.path("n1", "/")
+    assert not [
+        *root.glob("etc/coord*"),
+        *root.glob("opt/coord"),
+        *root.glob("etc/systemd/*/coord*"),
+    ]
+    site.run("deploy")
+    site.assert_replicates()
+
+    password = site.secret()
+    site.run("service remove orders --delete-data --yes")
+    assert "orders" not in site.run("status") + (root / "etc/coord/cluster.toml").read_text()
+    assert not [*root.glob("etc/coord-orders"), *root.glob("var/lib/coord-orders")]
+    assert (
+        password in (site.directory / "removed/orders-1/services/orders/app-password").read_text()
+    )
+    assert "Nothing to change." in site.run("deploy")
