@@ -19,7 +19,7 @@ from tools.vm import releases
 from tools.vm.image import cached_image
 from tools.vm.layout import LOGS
 from tools.vm.requirements import find_problems
-from tools.vm.steps import STEPS, select
+from tools.vm.steps import SERIES, STEPS, select
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "coord/vm-test"
 EPILOG = "\b\nSteps:\n" + "\n".join(
@@ -86,7 +86,7 @@ def _prepare(directory: Path, steps: tuple[str, ...], *, rebuild: bool) -> None:
         try:
             if not (directory / "image").exists():
                 (directory / "image").symlink_to(cached_image(CACHE))
-            if {"install", "upgrade", "deploy", "deploy-postgres", "deploy-upgrade"} & set(steps):
+            if {"upgrade", *(next(iter(series)) for series in SERIES)} & set(steps):
                 print("making wheels ...", flush=True)
                 releases.prepare_checkout(directory / "checkout", CACHE)
             if {"upgrade", "deploy-upgrade"} & set(steps):

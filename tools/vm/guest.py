@@ -2,7 +2,10 @@
 
 import asyncio
 import base64
+import os
+import select
 import shlex
+import signal
 import socket
 import struct
 from collections.abc import AsyncIterator
@@ -57,6 +60,14 @@ class Guest(Shell):
         await self.pause()
         async with self.expecting_reset():
             await self._monitor.execute("system_reset")
+
+    async def destroy(self) -> None:
+        """The guest loses its disk too."""
+        await self.disconnect()
+        process = os.pidfd_open(self.pid)
+        signal.pidfd_send_signal(process, signal.SIGKILL)
+        select.select([process], [], [])
+        os.close(process)
 
     async def power_on(self) -> None:
         await self.resume()

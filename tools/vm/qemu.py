@@ -5,6 +5,7 @@ Call it in a private network and PID namespace: the kernel removes all of it wit
 
 import os
 import subprocess
+from functools import cache
 from pathlib import Path
 
 from tools.vm.layout import LOGS, NO_HOST_CLOCK, NUMBERS, WORKSTATION, mac_address
@@ -17,6 +18,7 @@ KVM_PROBE_S = 6
 """A kernel boots in about a second with KVM, and in four without."""
 
 
+@cache
 def choose_accelerator(image: Path) -> str:
     """Boots the kernel until it misses its root file system. Inside another VM, /dev/kvm may open
     and still be unable to run a guest."""
@@ -33,9 +35,8 @@ def choose_accelerator(image: Path) -> str:
     return "kvm" if b"Unable to mount root" in probe.stdout else "tcg"
 
 
-def start_guests(directory: Path, image: Path, accelerator: str) -> None:
+def start_guests(directory: Path) -> None:
     """Creates nN.qmp and nN.agent, the sockets of each guest's monitor and guest agent."""
-    variables = {**os.environ, "TMPDIR": str(directory)}
     _ip("link set lo up")
     _ip("link add guests type bridge")
     _ip(f"address add {WORKSTATION}/24 dev guests")
@@ -44,22 +45,29 @@ def start_guests(directory: Path, image: Path, accelerator: str) -> None:
         name = f"n{number}"
         _ip(f"tuntap add dev {name} mode tap")
         _ip(f"link set {name} master guests up")
-        kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
-        command: tuple[str | Path, ...] = (
-            *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
-            *("-rtc", f"clock={'vm' if number == NO_HOST_CLOCK else 'host'}"),
-            *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
-            # Writes go to a temporary file, so that the guests can share the image.
-            *("-drive", f"file={image / 'disk'},format=raw,if=virtio,snapshot=on"),
-            *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
-            *("-device", f"virtio-net-pci,netdev=net,mac={mac_address(number)},romfile="),
-            *("-device", "virtio-rng-pci", "-device", "virtio-serial-pci"),
-            *("-chardev", f"socket,id=agent,path={name}.agent,server=on,wait=off"),
-            *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
-            *("-qmp", f"unix:{name}.qmp,server=on,wait=off"),
-            *("-serial", f"file:{LOGS / name}-console.log"),
-        )
-        subprocess.run(command, cwd=directory, env=variables, check=True)
+        start_guest(directory, number)
+
+
+def start_guest(directory: Path, number: int) -> None:
+    """With a new disk."""
+    name, image = f"n{number}", (directory / "image").resolve()
+    accelerator, variables = choose_accelerator(image), {**os.environ, "TMPDIR": str(directory)}
+    kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
+    command: tuple[str | Path, ...] = (
+        *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
+        *("-rtc", f"clock={'vm' if number == NO_HOST_CLOCK else 'host'}"),
+        *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
+        # Writes go to a temporary file, so that the guests can share the image.
+        *("-drive", f"file={image / 'disk'},format=raw,if=virtio,snapshot=on"),
+        *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
+        *("-device", f"virtio-net-pci,netdev=net,mac={mac_address(number)},romfile="),
+        *("-device", "virtio-rng-pci", "-device", "virtio-serial-pci"),
+        *("-chardev", f"socket,id=agent,path={name}.agent,server=on,wait=off"),
+        *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
+        *("-qmp", f"unix:{name}.qmp,server=on,wait=off"),
+        *("-serial", f"file:{LOGS / name}-console.log"),
+    )
+    subprocess.run(command, cwd=directory, env=variables, check=True)
 
 
 def _ip(arguments: str) -> None:

@@ -17,6 +17,7 @@ PACKAGES = {
     "git": "git",
     "openssl": "openssl",
     "ssh": "openssh-client",
+    "sshd": "openssh-server",
     "psql": "postgresql-client",
     SYSTEM_PYTHON: "python3",
 }

@@ -56,7 +56,7 @@ def main(mode: str, directory: Path, names: list[str]) -> int:
         image = (directory / "image").resolve()
         accelerator = qemu.choose_accelerator(image)
         print(f"booting three guests with {accelerator.upper()} ...")
-        qemu.start_guests(directory, image, accelerator)
+        qemu.start_guests(directory)
     try:
         passed = asyncio.run(run_steps(directory, names))
     except Failure as failure:

@@ -1,11 +1,24 @@
 """Gives the workstation ssh access to the guests, as a cloud provider does for new machines."""
 
+import os
 import shlex
 import shutil
 
 from tools.vm.guest import Guest
 from tools.vm.layout import USER
 from tools.vm.testbed import Testbed
+
+SUDO_PASSWORD = "only-for-tests"
+HARDEN = f"""
+for folder in /tmp /var/tmp; do mount --bind -o noexec,nosuid,nodev $folder $folder; done
+useradd --create-home --shell /bin/bash --groups sudo bert
+echo bert:{SUDO_PASSWORD} | chpasswd
+install -D -o bert -m 0600 .ssh/authorized_keys ~bert/.ssh/authorized_keys
+echo 'UMASK 077' >>/etc/login.defs
+echo 'Defaults umask=0077, use_pty, timestamp_timeout=0' >/etc/sudoers.d/hardened
+echo 'DisableForwarding yes' >/etc/ssh/sshd_config.d/hardened.conf
+systemctl restart ssh
+"""
 
 
 async def grant_access(testbed: Testbed) -> None:
@@ -29,3 +42,32 @@ async def grant_access(testbed: Testbed) -> None:
         return f"{guest.address} {await guest.run('cat /etc/ssh/ssh_host_ed25519_key.pub')}\n"
 
     known_hosts.write_text("".join(await testbed.each(exchange_keys)))
+
+
+async def harden(testbed: Testbed, guest: Guest) -> None:
+    """ssh logs in as another user than the test's own commands, whose sudo cannot prompt."""
+    await guest.run(f"sudo sh -ec {shlex.quote(HARDEN)}")
+    _prepend(testbed, f"Host {guest.address}\nUser bert\n")
+
+
+async def use_jump_host(testbed: Testbed) -> None:
+    """coordctl gets a network of its own. Its only way out is an sshd in the guests' network."""
+    home = testbed.workstation.directory
+    key = home / "ssh_key"
+    with (home / "known_hosts").open("a") as file:
+        file.write(f"jump {key.with_suffix('.pub').read_text()}")
+    (home / "sshd_config").write_text(
+        f"HostKey {key}\nAuthorizedKeysFile {key}.pub\nStrictModes no\n"
+    )
+    await testbed.workstation.run("mkdir -p /run/sshd")
+    network = f"/proc/{os.readlink('/proc/self')}/ns/net"
+    sshd = f"nsenter --net={network} {shutil.which('sshd')} -i -f {home}/sshd_config"
+    _prepend(testbed, f"Host jump\nUser root\nProxyCommand {sshd}\nHost 10.*\nProxyJump jump\n")
+    wrapper = home / "bin/coordctl"
+    wrapper.write_text(f'#!/bin/sh\nexec unshare --net {testbed.checkout}/venv/bin/coordctl "$@"\n')
+    wrapper.chmod(0o755)
+
+
+def _prepend(testbed: Testbed, sections: str) -> None:
+    config = testbed.workstation.directory / "ssh_config"
+    config.write_text(f"{sections}Host *\n{config.read_text()}")

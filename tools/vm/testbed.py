@@ -23,6 +23,7 @@ HTTP_TIMEOUT_S = 5
 
 class Testbed:
     def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.checkout = directory / "checkout"
         self.previous_release = directory / "previous"
         self.workstation = Workstation(directory / "workstation")

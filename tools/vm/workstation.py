@@ -3,11 +3,14 @@
 import asyncio
 import json
 import os
+import shlex
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
-from tools.vm.shell import BASH, TIMEOUT_S, Shell
+from tools.vm.checks import require
+from tools.vm.shell import BASH, TIMEOUT_S, Shell, log
 
 
 class Workstation(Shell):
@@ -16,7 +19,7 @@ class Workstation(Shell):
     def __init__(self, directory: Path) -> None:
         directory.mkdir(exist_ok=True)
         self.directory = directory
-        self.cluster = directory
+        self.cluster = next(directory.glob("shop"), directory)
         """Where scripts run: the directory with cluster.toml."""
         self.programs = Path(sys.executable).parent
         """The directory with coordctl."""
@@ -25,8 +28,30 @@ class Workstation(Shell):
         """Runs coordctl and parses its output."""
         return json.loads(await self.run(f"coordctl -o json {arguments}"))
 
+    async def run_in_terminal(self, command: str, answers: dict[str, str]) -> str:
+        """Types the answer to each of these prompts."""
+        log.info("%s$ %s", self.name, command)
+        process = await self._start(
+            f"script -qec {shlex.quote(command)} /dev/null", subprocess.PIPE
+        )
+        assert process.stdin is not None
+        assert process.stdout is not None
+        output = ""
+        while part := (await process.stdout.read(4096)).decode(errors="replace"):
+            log.info("%s", part.strip())
+            output += part
+            for prompt in filter(output.endswith, answers):
+                process.stdin.write(f"{answers[prompt]}\n".encode())
+        require(await process.wait() == 0, f"{command} failed:\n{output}")
+        return output
+
     async def _execute(self, script: str) -> tuple[int, str, str]:
-        process = await asyncio.create_subprocess_exec(
+        process = await self._start(script, subprocess.DEVNULL)
+        output, errors = await process.communicate()
+        return await process.wait(), output.decode(), errors.decode()
+
+    async def _start(self, script: str, stdin: int) -> asyncio.subprocess.Process:
+        return await asyncio.create_subprocess_exec(
             *("timeout", str(TIMEOUT_S), *BASH, script),
             cwd=self.cluster,
             env={
@@ -34,9 +59,7 @@ class Workstation(Shell):
                 "HOME": str(self.directory),
                 "LANG": "C.UTF-8",
             },
-            stdin=asyncio.subprocess.DEVNULL,
+            stdin=stdin,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )
-        output, errors = await process.communicate()
-        return await process.wait(), output.decode(), errors.decode()

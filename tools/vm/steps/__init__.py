@@ -7,6 +7,7 @@ from tools.vm.steps import (
     deploy_upgrade,
     failures,
     install,
+    life_cycle,
     node_unit,
     pause,
     restore,
@@ -25,6 +26,13 @@ DEPLOYED: dict[str, Step] = {
     "renew": deploy.renew_certificates,
     "deploy-reboot": deploy.reboot_primary,
 }
+LIFE_CYCLE: dict[str, Step] = {
+    "jump-host": life_cycle.install,
+    "roll-out": life_cycle.roll_out,
+    "replace-host": life_cycle.replace_host,
+    "restore-database": life_cycle.restore,
+    "uninstall": life_cycle.uninstall,
+}
 MANUAL: dict[str, Step] = {
     "install": install.install,
     "service": service.start_service,
@@ -42,11 +50,12 @@ SERIES: tuple[dict[str, Step], ...] = (
     DEPLOYED,
     {"deploy-postgres": deploy.deploy_postgres},
     {"deploy-upgrade": deploy_upgrade.upgrade},
+    LIFE_CYCLE,
     MANUAL,
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
-PREREQUISITES = ("deploy", "install", "service")
+PREREQUISITES = ("deploy", "jump-host", "install", "service")
 """The other steps of their series need them."""
 
 
