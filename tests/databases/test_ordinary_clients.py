@@ -130,4 +130,6 @@ def test_pymysql_and_the_mariadb_client(cluster):
     )
     programs = {"pymysql": python_program("mysql_client"), "mariadb": (*SHELL, "mariadb")}
     variables = {"MYSQL_HOST": "127.0.0.1", "MYSQL_PWD": PASSWORD}
+    if cluster.database == "mysql":  # Since 11.4, the client trusts only MariaDB without a CA.
+        variables["SSL_CERT_FILE"] = str(cluster.dir / "ca.pem")
     compare(cluster, "mysql", programs, "MYSQL_TCP_PORT", **variables)

@@ -14,6 +14,7 @@ from tools.harness.unmanaged_postgres import (
     create_debian_cluster,
     initdb,
     oldest_programs,
+    pg_upgrade,
     running,
 )
 
@@ -185,11 +186,7 @@ def test_major_upgrade(cluster):
 
     old_data, b.data = b.data, b.home / "upgraded"
     initdb(b)
-    cluster.tool(
-        *("env", "-C", b.home, f"PGPASSWORD={cluster.password}", cluster.bin / "pg_upgrade", "-N"),
-        *("-b", old_bin, "-d", old_data, "-D", b.data, "-U", "coord"),
-        *("-p", str(b.port), "-P", str(b.port), "-o", "-c synchronous_standby_names="),
-    )
+    pg_upgrade(b, old_bin, old_data)
     del cluster.settings["programs"]
     b.start()
     wait_for(lambda: f'upgraded_from = "{old_identifier}"' in b.log())

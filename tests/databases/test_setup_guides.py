@@ -58,7 +58,7 @@ class Machines:
 
     def localize(self, machine, text):
         text = re.sub(r"10\.0\.0\.\d+:\d+", lambda at: f"127.0.0.1:{self.ports[at[0]]}", text)
-        moved = r"""(?<=[\s"'=])/(?=etc|var|usr(?!/bin)|srv)"""
+        moved = r"""(?<=[\s"'=])/(?=etc|var|usr(?!/bin)|srv/backup)"""
         return re.sub(moved, f"{self.root(machine)}/", text)
 
     def root(self, machine):

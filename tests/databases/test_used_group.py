@@ -13,7 +13,7 @@ from tests.support.databases.sessions import offer_tls
 from tools.harness.databases import Host, wait_for
 from tools.harness.processes import COORDCTL
 from tools.harness.servers import GROUP
-from tools.harness.unmanaged_postgres import append, oldest_programs, running
+from tools.harness.unmanaged_postgres import append, oldest_programs, pg_upgrade, running
 from tools.harness.wal_archive import close_segment
 
 pytestmark = [pytest.mark.slow, pytest.mark.matrix, pytest.mark.needs("haproxy")]
@@ -147,21 +147,20 @@ def test_a_major_upgrade(cluster):
     new, cluster.bin = cluster.bin, oldest_programs(cluster)
     a, b, router = cluster.a, cluster.b, use(cluster)
     identifier = b.value("SELECT system_identifier::text FROM pg_control_system()")
+    keeps_slots = int(b.value("SHOW server_version_num")) >= 170000
+    b.sql("SELECT pg_replication_slot_advance('cdc', pg_current_wal_lsn())")
     a.stop()
     b.stop()
     old, old_data, cluster.bin = cluster.bin, b.data, new
     a.data, b.data = a.home / "upgraded", b.home / "upgraded"
     login = ("-U", "coord", "-A", "scram-sha-256", "--pwfile", b.home / "password")
     cluster.tool(new / "initdb", "-ND", b.data, "-E", "UTF8", "--data-checksums", *login)
-    cluster.tool(
-        *("env", "-C", b.home, f"PGPASSWORD={cluster.password}", new / "pg_upgrade", "-N"),
-        *("-b", old, "-d", old_data, "-D", b.data, "-U", "coord"),
-        *("-p", str(b.port), "-P", str(b.port), "-o", "-c synchronous_standby_names="),
-    )
+    pg_upgrade(b, old, old_data, "-O", "-c wal_level=logical")
     use_archive(cluster, "new-archive")
     b.settings["upgraded_from"] = identifier
     b.start()
     wait_for(b.writable)
+    assert b.value("SELECT 'cdc' IN (SELECT slot_name FROM pg_replication_slots)") == keeps_slots
     a.start()
     assert_works(router, b, a)
 

@@ -26,6 +26,21 @@ def oldest_programs(cluster: Cluster) -> Path:
     return min(folders, key=lambda folder: binary_version(folder / "postgres") or 0)
 
 
+def pg_upgrade(host: Host, old_programs: Path, old_data: Path, *options: str) -> None:
+    cluster, port = host.cluster, str(host.port)
+    try:
+        cluster.tool(
+            *("env", "-C", host.home, f"PGPASSWORD={cluster.password}", cluster.bin / "pg_upgrade"),
+            *("-N", "-b", old_programs, "-d", old_data, "-D", host.data, "-U", "coord"),
+            *("-p", port, "-P", port, "-o", "-c synchronous_standby_names=", *options),
+        )
+    except AssertionError as error:
+        for log in host.data.glob("pg_upgrade_output.d/*/log/*"):
+            if str(log) in str(error):
+                error.add_note(log.read_text()[-2000:])
+        raise
+
+
 def _initdb_options(host: Host) -> tuple[str, ...]:
     host.configure()
     return ("-N", "-k", "-A", "scram-sha-256", f"--pwfile={host.home / 'password'}", "-U", "coord")
