@@ -188,7 +188,7 @@ def test_data_outlast_an_uninstall_and_are_deleted_only_on_request(site):
 
     password = site.secret()
     site.run("service remove orders --delete-data --yes")
-    assert "orders" not in site.run("status") + (root / "etc/coord/cluster.toml").read_text()
+    assert "orders" not in site.run("group list") + (root / "etc/coord/cluster.toml").read_text()
     assert not [*root.glob("etc/coord-orders"), *root.glob("var/lib/coord-orders")]
     assert (
         password in (site.directory / "removed/orders-1/services/orders/app-password").read_text()

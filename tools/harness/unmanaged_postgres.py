@@ -21,8 +21,12 @@ def append(file: Path, *lines: str) -> None:
 
 
 def oldest_programs(cluster: Cluster) -> Path:
-    """Those from which a test can upgrade to the cluster's."""
-    folders = (*installed().values(), cluster.bin)
+    """Those from which a test can upgrade to the cluster's.
+
+    They have the same distributor. Another's may be of a later minor release, with catalog entries
+    that the newer major version does not know yet: 18.6 rejects the `pg_attver` of 17.12.
+    """
+    folders = [server.parent for server in cluster.bin.parent.parent.glob("*/bin/postgres")]
     return min(folders, key=lambda folder: binary_version(folder / "postgres") or 0)
 
 
