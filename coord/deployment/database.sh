@@ -4,7 +4,8 @@
 # The arguments are a function below, the kind of server, the data directory, the port, the directory
 # of the programs or "", the agents' role, the file with its password, and the database's name.
 set -euo pipefail
-action=$1 kind=$2 data=$3 port=$4 programs=$5 role=$6 password=$(head -n 1 "$7" | tr -d '\r') name=$8
+action=$1 kind=$2 data=$3 port=$4 programs=$5 role=$6 name=$8
+read -r password < <(tr '\r' '\n' <"$7" | grep '[^[:space:]]')
 
 if [[ $kind == postgres ]]; then
   PATH=${programs:-/usr/lib/postgresql/$(cat "$data/PG_VERSION")/bin}:$PATH

@@ -28,9 +28,13 @@ def read(path: Path) -> bytes:
     try:
         if path.exists() and not path.is_file():
             raise ConfigError(f"{path} is not a regular file")
-        return path.read_bytes()
+        content = path.read_bytes()
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from None
+    # OpenSSL would find nothing in it, and MariaDB would take all of it for one comment.
+    if content.startswith(b"--") and b"\r" in content and b"\n" not in content:
+        raise ConfigError(f"{path}:1: its lines end with CR alone; save it with Unix line endings")
+    return content
 
 
 def check_client(ca: Path, cert: Path, key: Path) -> None:

@@ -18,6 +18,7 @@ from coord.agent.config.load import AgentConfig
 from coord.agent.config.load import load as load_agent
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.mysql.settings import Mariadb, Mysql
+from coord.agent.drivers.passwords import parse_passwords
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.settings import CheckKind, Run
 from coord.agent.virtual_ip.plan import moves_address
@@ -114,6 +115,11 @@ class ServiceFolder:
         for router in agent.routers:
             packages += _router_packages(router.pooled)
         database = _DATABASES.get(type(member.database))
+        if database and (password := files.get(f"{self._paths.etc}/password")):
+            try:
+                parse_passwords(password.content)
+            except ValueError as error:
+                raise ConfigError(f"{password.source} {error}") from None
         programs = [] if database else [member.program.command[0]]
         if database == "mysql" and not re.search(r"(?m)^\s*programs\s*=", read_text(path)):
             programs = ["mysqld", "mysqladmin"]
@@ -317,7 +323,14 @@ def _check_pool_files(options: dict[str, str], files: dict[str, File]) -> None:
     if users and (problem := parse_users(users.content)[1]):
         raise ConfigError(f"{users.source}: {problem}")
     if settings and settings.source:
-        read_sections(settings.source)
+        values = read_sections(settings.source).get("pgbouncer", {})
+        for number, line in enumerate(read_text(settings.source).splitlines(), 1):
+            key = line.partition("=")[0].strip()
+            if key in values and (not key.islower() or values[key].startswith('"')):
+                raise ConfigError(
+                    f"{settings.source}:{number}: PgBouncer needs a name in lower case, and a "
+                    f"value without quotes"
+                )
 
 
 def _read_router_options(line: str, where: str) -> tuple[int, dict[str, str]]:

@@ -13,6 +13,7 @@ from coord.config.load import read_text
 from coord.errors import ConfigError
 
 _QUOTED: Final = r""""(?:[^"\\]|\\.)*"|'[^']*'"""
+_LITERAL: Final = "(User|Group|WorkingDirectory|EnvironmentFile|Restart|.*Sec|.*Max|Limit.*)$"
 _TYPOGRAPHIC: Final = "[\xa0\u200b\u2013\u2014\u2018-\u201e\ufeff]"
 
 
@@ -49,6 +50,8 @@ def read_drop_in(path: Path) -> dict[str, str]:
                 raise ConfigError(f"{where}: systemd expects [Service], [Unit] or [Install] here")
         elif not section.startswith("[X-"):
             key, value = _assignment(where, line, r"[A-Z][\w-]*")
+            if re.match(_LITERAL, key) and re.fullmatch(_QUOTED, value):
+                raise ConfigError(f"{where}: remove the quotes, which systemd keeps in {key}")
             if section == "[Service]":
                 values[key] = value
     return values

@@ -3,6 +3,17 @@
 import os
 
 
+def parse_passwords(content: bytes) -> tuple[str, str]:
+    """A file's password, and a second one or "". Raises ValueError."""
+    lines = [one.decode("utf-8", "surrogateescape").strip() for one in content.strip().splitlines()]
+    if len(lines) not in (1, 2) or not all(line and line.isprintable() for line in lines):
+        raise ValueError(
+            "must hold one line, the password, or two during a rotation, in UTF-8 without a byte "
+            "order mark"
+        )
+    return lines[0], "".join(lines[1:2])
+
+
 def as_utf8(password: str) -> str:
     """For an environment variable or `files.write`, which use the encoding of the locale."""
     return os.fsdecode(password.encode())

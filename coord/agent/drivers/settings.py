@@ -7,6 +7,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
+from coord.agent.drivers.passwords import parse_passwords
 from coord.agent.redaction import name_of
 from coord.config.tables import Table
 from coord.net.addresses import split_host_port
@@ -180,15 +181,9 @@ def read_passwords(table: Table, key: str, directory: Path) -> tuple[str, str]:
         table.error(key, "is missing: a file with one password, the same on all members")
         return "", ""
     try:
-        text = (directory / name).read_text("utf-8", "surrogateescape")
-        lines = [line.strip() for line in text.strip().split("\n")]
+        return parse_passwords((directory / name).read_bytes())
     except OSError as error:
         table.host_error(key, f"{directory / name} cannot be read: {error.strerror}")
-        return "", ""
-    if len(lines) > 2 or not all(line and line.isprintable() for line in lines):
-        table.error(
-            key,
-            f"{directory / name} must hold one line, the password, or two during a rotation, "
-            "in UTF-8",
-        )
-    return lines[0], "".join(lines[1:2])
+    except ValueError as error:
+        table.error(key, f"{directory / name} {error}")
+    return "", ""
