@@ -54,7 +54,7 @@ systemctl enable systemd-networkd systemd-networkd-wait-online
 systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
 apt-get update
 # aiohttp reads the public CAs when it is imported, which takes seconds in an emulated guest.
-rm /etc/ssl/certs/ca-certificates.crt
+sed -i '/END CERT/q' /etc/ssl/certs/ca-certificates.crt
 """
 SIZE = "3G"
 
