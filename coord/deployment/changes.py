@@ -97,7 +97,8 @@ class HostChanges:
         for other, _ in affected:
             self.set_pending(other, other.action if other.running else _started(other.unit))
         self._place(files)
-        self._connection.call("remove", *step.remove)
+        if step.remove:
+            self._connection.call("remove", *step.remove)
         if unit.kind == "agent":
             try:
                 # An interrupted run may have written files without checking them.

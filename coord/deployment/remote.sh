@@ -16,7 +16,8 @@ fact() {
 
 # Changes nothing. The arguments are pairs of a kind of question and a name.
 survey() {
-  local unit name
+  local unit name files=() sums=() modes=()
+  local -A answered=()
   # shellcheck source=/dev/null
   fact host system "$(. /etc/os-release && echo "$ID ${VERSION_ID:-} ${ID_LIKE:-}")"
   fact host time "$(date +%s)"
@@ -26,7 +27,7 @@ survey() {
   [[ -d /run/systemd/system ]] || return 0
   fact host systemd yes
   for name in deployment origin passwords; do
-    [[ ! -e $state/$name ]] || fact host "$name" "$(cat "$state/$name")"
+    [[ ! -e $state/$name ]] || fact host "$name" "$(<"$state/$name")"
   done
   # After an upgrade of Debian, the former Python's packages are still there.
   fact host version "$(find /opt/coord/lib -maxdepth 3 -name 'coord-*.dist-info' -printf '%f\n' |
@@ -42,12 +43,13 @@ survey() {
     [[ ! -e $unit ]] || set -- "$@" unit "${unit##*/}"
   done
   while (($#)); do
-    case $1 in
+    case ${answered["$1 $2"]:-$1} in
+      yes) ;;
       unit)
         fact active "$2" "$(systemctl is-active -- "$2" || true)"
         fact enabled "$2" "$(systemctl is-enabled -- "$2" 2>/dev/null || true)"
-        [[ ! -e $state/pending/$2 ]] || fact pending "$2" "$(cat "$state/pending/$2")"
-        [[ ! -e $state/files/$2 ]] || fact written "$2" "$(cat "$state/files/$2")"
+        [[ ! -e $state/pending/$2 ]] || fact pending "$2" "$(<"$state/pending/$2")"
+        [[ ! -e $state/files/$2 ]] || fact written "$2" "$(<"$state/files/$2")"
         # systemd creates this link when it starts the unit.
         fact outdated "$2" "$(find "/run/systemd/units/invocation:$2" ! -newer /opt/coord/bin/coordd)"
         ;;
@@ -63,16 +65,21 @@ survey() {
         ;;
       name) getent ahosts -- "$2" >/dev/null || fact unresolved "$2" yes ;;
       versions) fact versions "$2" "$(versions "$2")" ;;
-      file)
-        [[ ! -f $2 ]] || fact file "$2" "$(sha256sum <"$2" | cut -c -64) $(stat -L -c '%a %U %G' "$2")"
-        ;;
-      text) [[ ! -f $2 ]] || fact text "$2" "$(cat "$2")" ;;
+      file) [[ ! -f $2 ]] || files+=("$2") ;;
+      text) [[ ! -f $2 ]] || fact text "$2" "$(<"$2")" ;;
       package) fact package "$2" "$(dpkg-query -W -f '${db:Status-Status}' -- "$2" 2>/dev/null)" ;;
       program) fact program "$2" "$(type -P -- "$2" || true)" ;;
       user) fact user "$2" "$(getent passwd -- "$2" || true)" ;;
     esac
+    answered["$1 $2"]=yes
     shift 2
   done
+  ((${#files[@]})) || return 0
+  sha256sum --zero -- "${files[@]}" >sums
+  stat -L -c '%a %U %G' -- "${files[@]}" >modes
+  mapfile -d '' sums <sums
+  mapfile -t modes <modes
+  for name in "${!files[@]}"; do fact file "${files[name]}" "${sums[name]::64} ${modes[name]}"; done
 }
 
 # The major versions of a database server that are installed, and then those that apt offers.
@@ -143,7 +150,7 @@ install_packages() {
 
 # Replaces a file of $state, or removes it if the text is empty.
 record() {
-  install -d -m 0700 "$state" "$state/pending" "$state/files"
+  [[ -d $state/files ]] || install -d -m 0700 "$state" "$state/pending" "$state/files"
   if [[ -z $2 ]]; then
     rm -f "$state/$1"
   else
@@ -161,9 +168,9 @@ make_folder() {
 }
 
 keep_previous() {
-  install -d -m 0700 "$state"
+  [[ -d $state ]] || install -d -m 0700 "$state"
   rm -f "$state/previous$1"
-  mkdir -p "$(dirname "$state/previous$1")"
+  mkdir -p "$state/previous${1%/*}"
   [[ ! -e $1 ]] || cp -a "$1" "$state/previous$1"
   [[ ! -e $1 || $1 != *password ]] || record passwords "$(tail -n 99 "$state/passwords"; sha256sum "$1")"
 }
@@ -173,15 +180,16 @@ keep_previous() {
 place() {
   local paths=() path
   while (($#)); do
-    make_folder "$(dirname "$1")" "$3"
+    make_folder "${1%/*}" "$3"
     keep_previous "$1"
     install -T -m "$2" -o root -g "$3" "${#paths[@]}" "$1.coord-new"
-    sync "$1.coord-new"
     paths+=("$1")
     shift 3
   done
+  ((${#paths[@]})) || return 0
+  sync "${paths[@]/%/.coord-new}"
   for path in "${paths[@]}"; do mv -T "$path.coord-new" "$path"; done
-  for path in "${paths[@]}"; do sync "$(dirname "$path")"; done
+  sync "${paths[@]%/*}"
 }
 
 remove() {

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import click
 
@@ -46,9 +47,19 @@ class Site:
     def survey(self, hosts: list[Host]) -> tuple[dict[Host, Survey], list[str]]:
         """Also returns the errors of the hosts that could not be surveyed."""
         surveys, problems = {}, []
-        for host in hosts:
+        started: dict[Host, Future[Survey]] = {}
+        with ThreadPoolExecutor() as pool:
+            for host in hosts:  # One login at a time, because it may prompt.
+                try:
+                    if any(other.ssh == host.ssh for other in started):
+                        raise HostError(f"{host.name}: deploy.toml lists {host.ssh} twice")
+                    names = _names_for(host, hosts)
+                    started[host] = pool.submit(take_survey, self.connect(host), host, names)
+                except HostError as error:
+                    problems.append(error.message)
+        for host, survey in started.items():
             try:
-                surveys[host] = take_survey(self.connect(host), host, _names_for(host, hosts))
+                surveys[host] = survey.result()
             except HostError as error:
                 problems.append(error.message)
         return surveys, problems

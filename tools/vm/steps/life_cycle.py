@@ -1,4 +1,7 @@
-"""docs/how-to/maintain.md, on guests that the workstation reaches only through a jump host."""
+"""docs/how-to/maintain.md, on guests that the workstation reaches only through a jump host.
+
+One service runs at a time, on two guests: more would take all the CPU time of emulated ones.
+"""
 
 import asyncio
 import re
@@ -13,15 +16,14 @@ from tools.vm.ssh import SUDO_PASSWORD, grant_access, harden, use_jump_host
 from tools.vm.testbed import Testbed
 
 GUIDE = "how-to/maintain.md"
-ADD_PROGRAM = (
-    "coordctl service add web --port 8000 --http-check / --router 8080 -- /etc/coord-web/serve"
-)
+ADD_PROGRAM = "web --port 8000 --http-check / --router 8080 -- /etc/coord-web/serve"
+ADD = "coordctl service add --host n2 --host n3"
 PROGRAM = "#!/bin/sh\nprintf {version} >index.html\nexec python3 -m http.server 8000\n"
 LEFT = "ls -d /opt/coord /etc/coord* /etc/systemd/system/coord* || pgrep -u coord || true"
 
 
 async def install(testbed: Testbed) -> None:
-    """Install a program and PostgreSQL behind a jump host; n3 is hardened."""
+    """Install a program behind a jump host; n3 is hardened."""
     workstation = testbed.workstation
     await grant_access(testbed)
     await harden(testbed, testbed.guests[2])
@@ -30,11 +32,8 @@ async def install(testbed: Testbed) -> None:
     await workstation.run(commands(section("how-to/install.md", "## 1.").block())[0])
     workstation.cluster /= "shop"
     _write_program(testbed, "old")
-    await workstation.run(ADD_PROGRAM)
-    await workstation.run(section("how-to/install.md", "### PostgreSQL").block())
-    output = await _run(testbed, f"coordctl deploy --wheels {testbed.checkout}/wheels")
-    (workstation.directory / "database").write_text(re.findall(r"postgresql://\S+", output)[0])
-    await _sql(testbed, "CREATE TABLE items AS SELECT 7 AS n")
+    await workstation.run(f"{ADD} {ADD_PROGRAM}")
+    await _run(testbed, f"coordctl deploy --wheels {testbed.checkout}/wheels")
 
 
 async def roll_out(testbed: Testbed) -> None:
@@ -53,7 +52,7 @@ async def roll_out(testbed: Testbed) -> None:
                     answers[repr(error)] += 1
                 await asyncio.sleep(0.5)
 
-    await asyncio.gather(deployment, testbed.each(lambda guest: call(guest.address)))
+    await asyncio.gather(deployment, *(call(guest.address) for guest in testbed.guests[1:]))
     require(answers.keys() == {"old", "new"}, f"the callers got {answers}")
     print(f"  answers: {dict(answers)}")
 
@@ -63,7 +62,6 @@ async def replace_host(testbed: Testbed) -> None:
     lost = testbed.guests[1]
     keys = await lost.run("cat .ssh/authorized_keys")
     await lost.destroy()
-    await eventually(lambda: _sql(testbed, "UPDATE items SET n = 7"))
     qemu.start_guest(testbed.directory, lost.number)
     await lost.connect()
     await lost.run("mkdir .ssh; sudo systemctl start ssh")
@@ -71,12 +69,19 @@ async def replace_host(testbed: Testbed) -> None:
     command = section(GUIDE, "## Replace a lost host").block().strip()
     await eventually(lambda: _require_gone(testbed, lost.name))
     await _run(testbed, f"{command} --wheels {testbed.checkout}/wheels")
-    await eventually(lambda: testbed.workstation.run("coordctl switchover orders --to n2"))
-    require(await _sql(testbed, "TABLE items") == "7", "the new host lacks the row")
+    await testbed.workstation.run("coordctl switchover web --to n2")
+    async with aiohttp.request("GET", f"http://{lost.address}:8080/") as response:
+        require(response.ok, f"the new host answers with {response.status}")
 
 
 async def restore(testbed: Testbed) -> None:
-    """Restore a dropped table from a backup."""
+    """Remove the program, add PostgreSQL, and restore a dropped table from a backup."""
+    workstation = testbed.workstation
+    await _run(testbed, section(GUIDE, "## Remove a service").block())
+    await workstation.run(f"{ADD} orders --database postgres")
+    output = await _run(testbed, f"coordctl deploy --wheels {testbed.checkout}/wheels")
+    (workstation.directory / "database").write_text(re.findall(r"postgresql://\S+", output)[0])
+    await _sql(testbed, "CREATE TABLE items AS SELECT 7 AS n")
     await _run(testbed, section(GUIDE, "## Back up").block())
     await _sql(testbed, "DROP TABLE items")
     await _run(testbed, section(GUIDE, "## Restore").block())
@@ -84,12 +89,13 @@ async def restore(testbed: Testbed) -> None:
 
 
 async def uninstall(testbed: Testbed) -> None:
-    """Remove a service, and then coord; only the data may stay."""
-    await _run(testbed, section(GUIDE, "## Remove a service").block())
+    """Remove coord; only the data may stay."""
     await _run(testbed, section(GUIDE, "## Uninstall").block())
     left = await testbed.run_everywhere(LEFT)
     require(not any(left), f"the guests still have {left}")
-    await testbed.run_everywhere("sudo ls /var/lib/coord/n1 /var/lib/coord-orders/data/PG_VERSION")
+    await testbed.run_everywhere("sudo ls /var/lib/coord/n1")
+    if (testbed.workstation.directory / "database").exists():
+        await testbed.guests[2].run("sudo ls /var/lib/coord-orders/data/PG_VERSION")
 
 
 async def _require_gone(testbed: Testbed, host: str) -> None:
