@@ -17,6 +17,7 @@ from coord.config import certs
 from coord.config import load as load_config
 from coord.deployment import new_cluster
 from coord.deployment.directory import load
+from coord.deployment.removal import remove_service
 from coord.errors import ConfigError
 from tests.support.directories import coordctl, edit
 
@@ -452,3 +453,17 @@ def test_only_the_files_that_a_program_may_read_restart_it(shop):
     files = files_of(shop, "n1").values()
     restarting = [f.path for f in files if f.needs == "restart" and "/etc/coord-" in f.path]
     assert restarting == ["/etc/coord-web/app.py"]
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_removing_the_only_service_leaves_the_files_as_without_it(tmp_path, newline):
+    coordctl(tmp_path, "init shop 10.0.0.1")
+    shop, timing = tmp_path / "shop", '\n# Slow hosts.\n[timing]\nlease_default = "9s"\n'
+    cluster, hosts = shop / "cluster.toml", shop / "deploy.toml"
+    expected = cluster.read_text() + timing, hosts.read_text()
+    coordctl(shop, "service add web -- true")
+    edit(cluster, "[[group]]", "# The site.\n[[ group ]]  # ours")
+    cluster.write_text(cluster.read_text() + timing, newline=newline)
+    remove_service(shop, "web")
+    assert (cluster.read_text(), hosts.read_text()) == expected
+    coordctl(shop, "service add web -- true")
