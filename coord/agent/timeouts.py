@@ -10,6 +10,7 @@ log = logging.getLogger("coord.agent")
 
 HUNG_S = 50.0
 """How long a program may take to answer a check whose timeout is not set."""
+PAUSE_PER_SECOND = 10
 
 _factor = 1.0
 
@@ -27,6 +28,11 @@ def set_factor(factor: float) -> None:
 
 def scaled(duration: float) -> float:
     return duration * _factor
+
+
+def paced(interval_s: float, took_s: float) -> float:
+    """The pause after a periodic job. On slow hosts, monitoring must not take all CPU time."""
+    return min(scaled(interval_s), max(interval_s, PAUSE_PER_SECOND * took_s))
 
 
 def effective_ms(setting_ms: int) -> int:

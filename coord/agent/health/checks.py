@@ -15,7 +15,7 @@ from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import without_url
 from coord.agent.settings import About, Check, CheckKind
-from coord.agent.timeouts import DefaultMs, effective_ms, scaled
+from coord.agent.timeouts import DefaultMs, effective_ms, paced, scaled
 from coord.core.warnings import StatusWarning
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
@@ -110,9 +110,10 @@ class Checks:
             except Exception as error:
                 failure = without_url(str(error)) or type(error).__name__
             self._on_result(check.name, not failure, failure)
-            interval_s = check.interval_ms / 1000
+            interval_s, cost_s = check.interval_ms / 1000, process_cpu_s() - began_s
+            if check.by_driver and not failure:
+                interval_s = paced(interval_s, cost_s)
             if self._awaited(check.name):
-                cost_s = process_cpu_s() - began_s
                 # A single attempt may have imported a library.
                 rest_s, last_cost_s = PROMPT_REST * min(cost_s, last_cost_s), cost_s
                 interval_s = min(interval_s, max(scaled(prompt_s), rest_s))
