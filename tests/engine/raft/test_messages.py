@@ -520,7 +520,7 @@ def test_proposals_are_accepted_up_to_each_limit(monkeypatch):
     node = SingleEngine(max_command_bytes=2)
     with pytest.raises(TooMuch, match="3 bytes") as refused:
         node.engine.propose(b"abc")
-    assert refused.value.facts == {"limit": "2"}
+    assert refused.value.facts == {"limit": "2", "size": "3"}
     node.engine.propose(b"ab")
     with pytest.raises(TooMuch, match="already queued"):
         node.engine.propose(b"a")
