@@ -55,7 +55,7 @@ SCRIPTS: Final = {
 }
 POLL_S: Final = 0.003
 POLL_MAX_S: Final = 0.1
-START_TIMEOUT_S: Final = 20.0
+START_TIMEOUT_S: Final = 90.0
 STOP_TIMEOUT_S: Final = 5.0
 RECONNECT_S: Final = 1.0
 """For this long, a replaced process still takes a last request on each kept-alive connection."""
@@ -125,10 +125,14 @@ class HAProxy:
         self._names, self._enabled, self._failures = {}, {FIRST}, {}
         command = (find_program("haproxy"), "-db", "-f", CONFIG_FILE)
         self._child = await Child.start(command, state, files=self._listeners)
-        async with asyncio.timeout(START_TIMEOUT_S):
-            await self._occupy(self._child, f"{directory}/{OCCUPY_SOCKET}", full)
-        full.close()  # In a stop, a held request could otherwise connect, and then get a 502.
-        await self.send_to(*self._sending)
+        self._admin.starting = True
+        try:
+            async with asyncio.timeout(START_TIMEOUT_S):
+                await self._occupy(self._child, f"{directory}/{OCCUPY_SOCKET}", full)
+                full.close()  # In a stop, a held request could otherwise connect, and get a 502.
+                await self.send_to(*self._sending)
+        finally:
+            self._admin.starting = False
 
     async def send_to(self, *servers: Server) -> None:
         for server in set(servers) - self._names.keys():

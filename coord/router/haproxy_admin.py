@@ -45,9 +45,11 @@ class Admin:
     def __init__(self, path: str) -> None:
         self._path = path
         self._lock = asyncio.Lock()
+        self.starting = False
+        """The longer timeout of the start applies, because another start would be no faster."""
 
     async def ask(self, command: str) -> str:
-        async with self._lock, asyncio.timeout(TIMEOUT_S):
+        async with self._lock, asyncio.timeout(None if self.starting else TIMEOUT_S):
             reader, writer = await asyncio.open_unix_connection(self._path)
             with closing(writer):
                 writer.write(f"{command}\n".encode())

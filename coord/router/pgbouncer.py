@@ -61,7 +61,7 @@ MAINTENANCE_S: Final = 0.5
 POLL_S: Final = 0.005
 FINISH_POLL_S: Final = 0.1
 SECRETS_INTERVAL_S: Final = 3.0
-START_TIMEOUT_S: Final = 20.0
+START_TIMEOUT_S: Final = 90.0
 STOP_TIMEOUT_S: Final = 5.0
 
 _LOG_LINE: Final = re.compile(r".*?\[\d+\] (\w+) (.*)")

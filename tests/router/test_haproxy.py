@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from coord.errors import CoordError
-from coord.router import haproxy
+from coord.router import haproxy, haproxy_admin
 from coord.router.haproxy_config import CANCEL_CODE
 from coord.router.idle import count_idle
 from coord.router.proxy import Server
@@ -432,3 +432,21 @@ async def test_a_statement_is_waited_for_but_not_an_idle_session(start, port, se
     await asyncio.wait_for(finishing, 30)
     idle.close()
     busy.close()
+
+
+async def test_a_slow_proxy_gets_more_time_only_to_start(start, port, services, monkeypatch):
+    connect = asyncio.open_unix_connection
+
+    async def late(path):
+        streams = await connect(path)
+        await asyncio.sleep(0.2)
+        return streams
+
+    monkeypatch.setattr(haproxy_admin, "TIMEOUT_S", 0.1)
+    monkeypatch.setattr(asyncio, "open_unix_connection", late)
+    proxy = await start()
+    with pytest.raises(TimeoutError):
+        await proxy.send_to(services[0].server)
+    monkeypatch.undo()
+    await proxy.send_to(services[1].server)
+    assert await post(port) == "b"
