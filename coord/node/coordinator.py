@@ -43,10 +43,10 @@ from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
-from coord.node.threads import run_in_thread, stop_threads
+from coord.node.threads import Worker, stop_threads
 from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
-from coord.system import start_thread_pool, trim_memory
+from coord.system import trim_memory
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 
@@ -139,8 +139,8 @@ class Coordinator:
         self._saving: set[asyncio.Task[None]] = set()
         self._wake = Wakeup()
         # Separate threads, so that a snapshot never delays a journal sync.
-        self._journal_thread = start_thread_pool(1, "journal")
-        self._snapshot_thread = start_thread_pool(1, "snapshot")
+        self._journal_thread = Worker("journal")
+        self._snapshot_thread = Worker("snapshot")
         self.state_check = StateCheck(
             self,
             self._snapshot_thread,
@@ -229,7 +229,7 @@ class Coordinator:
 
         timer = loop.call_later(period_s, poll)
         try:
-            await run_in_thread(self._journal_thread, self._engine.sync)
+            await self._journal_thread.call(self._engine.sync)
         finally:
             timer.cancel()
 
@@ -282,7 +282,7 @@ class Coordinator:
             trim_memory()
 
         try:
-            await asyncio.get_running_loop().run_in_executor(self._snapshot_thread, write)
+            await self._snapshot_thread.call(write)
         except CoordError as error:
             log.error("a snapshot could not be written", extra={"why": error.message})
             self._replica.snapshot_failed(error.message)
@@ -436,11 +436,11 @@ class Coordinator:
 
     def header(self) -> Header:
         leadership, replica = self._engine.leadership(), self._replica
-        state, term = replica.state, leadership.raft_term
-        receipt = replica.receipts.issue(state)
-        return Header(
-            state.settings.cluster_id, replica.name, state.applied, term, leadership.leader, receipt
-        )
+        state, term, leader = replica.state, leadership.raft_term, leadership.leader
+        return Header(state.settings.cluster_id, replica.name, state.applied, term, leader)
+
+    def receipt(self) -> bytes:
+        return self._replica.receipts.issue(self._replica.state)
 
     def examine_receipt(self, receipt: bytes) -> None:
         if self._replica.receipts.examine(self.state, receipt):

@@ -49,7 +49,6 @@ class Header(NamedTuple):
     applied_index: LogIndex
     raft_term: int
     leader: NodeName | None
-    receipt: bytes = b""
 
 
 class MemberStream(Protocol):
@@ -115,6 +114,10 @@ class Coordinator(Protocol):
         ...
 
     def header(self) -> Header: ...
+
+    def receipt(self) -> bytes:
+        """For the latest change. It is the same object until the next one."""
+        ...
 
     def status(self) -> EngineStatus: ...
 

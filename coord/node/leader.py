@@ -639,7 +639,7 @@ class Leader:
                 if isinstance(command, Transfer) and not command.grants:
                     command = self.planner.complete(view, command)
                     self._record_decision(command, now_ms)
-                elif isinstance(command, SetPause) and command.at_ms:
+                elif isinstance(command, SetPause) and command.at_ms not in (0, view.wall_ms):
                     data = encode_command(_starting_at(command, view.wall_ms))
                 elif isinstance(command, Open) and (terms := _ended_holds(view, command)):
                     data = encode_command(replace(command, holds_ended=terms))

@@ -11,7 +11,6 @@ import asyncio
 import logging
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
@@ -25,6 +24,7 @@ from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import BrokenInvariant, CoordError, StorageError
 from coord.interfaces import Disk
 from coord.node.findings import FatalFindings, find_rollback, is_fatal
+from coord.node.threads import Worker
 from coord.store.v1 import peer_pb2
 from coord.wire.states import state_digest
 
@@ -67,7 +67,7 @@ class StateCheck:
     def __init__(
         self,
         cluster: CheckedNode,
-        thread: Executor,
+        thread: Worker,
         *,
         add_checkpoint: Callable[[], None],
         send_report: Callable[[], None],
@@ -148,7 +148,7 @@ class StateCheck:
 
     async def _hash(self, state: State) -> None:
         self._pending = None
-        digest = await asyncio.get_running_loop().run_in_executor(self._thread, _digest, state)
+        digest = await self._thread.call(lambda: _digest(state))
         self._digests.append(peer_pb2.Checkpoint(index=state.applied, digest=digest))
         self._send_report()
 

@@ -1,13 +1,20 @@
-"""Runs a blocking call in a thread, for half the CPU time of `run_in_executor`.
+"""The threads in which a node writes to its disk.
 
-Every write waits for the journal's thread on each node. `run_in_executor` chains two futures, and
-their locks and callbacks run in both threads, which then compete for the GIL.
+Every write waits for the journal's thread on each node. An executor would create a second future
+for each call, whose locks and callbacks run in both threads, which then compete for the GIL.
 """
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
+from queue import SimpleQueue
+from threading import Thread
+from typing import Any, TypeVar
+
+from coord.system.clock import monotonic_s
+from coord.system.threads import starting_threads
+
+T = TypeVar("T")
 
 STOP_TIMEOUT_S = 10.0
 """Longer than the deadline in `daemon.stopping`, which ends the process and names the cause."""
@@ -17,40 +24,48 @@ class DiskHangs(TimeoutError):
     """A thread may still write, so the node's files must stay open and locked."""
 
 
-def stop_threads(*pools: ThreadPoolExecutor) -> None:
-    """Waits for the calls in pools of one thread each. Raises DiskHangs."""
-    last_calls = []
-    for pool in pools:
-        with suppress(RuntimeError):  # It was stopped before.
-            last_calls.append(pool.submit(lambda: None))
-        pool.shutdown(wait=False)
-    if wait(last_calls, STOP_TIMEOUT_S).not_done:
-        raise DiskHangs(
-            f"a write has not ended within {STOP_TIMEOUT_S:g} s, so the node's directory stays "
-            f"locked; check the disk, and end this process"
-        )
+class Worker(Thread):
+    """Runs blocking calls in order. Each caller waits for its call, which bounds the queue."""
+
+    def __init__(self, name: str) -> None:
+        """Raises Fatal if the thread cannot be started."""
+        super().__init__(name=name, daemon=True)
+        self.calls: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None]
+        self.calls = SimpleQueue()
+        with starting_threads():
+            self.start()
+
+    def call(self, function: Callable[[], T]) -> asyncio.Future[T]:
+        """Cancelling the future does not cancel the call."""
+        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self.calls.put((function, done))
+        return done
+
+    def run(self) -> None:
+        while item := self.calls.get():
+            _call(*item)
+            del item  # It may refer to a copy of the state.
 
 
-async def run_in_thread(pool: ThreadPoolExecutor, function: Callable[[], None]) -> None:
-    """Raises what `function` raises. Cancelling the caller does not cancel the call."""
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[None] = loop.create_future()
+def stop_threads(*workers: Worker) -> None:
+    """Waits for their calls. Raises DiskHangs."""
+    deadline_s = monotonic_s() + STOP_TIMEOUT_S
+    for worker in workers:
+        worker.calls.put(None)
+    for worker in workers:
+        worker.join(deadline_s - monotonic_s())
+        if worker.is_alive():
+            raise DiskHangs(
+                f"a write has not ended within {STOP_TIMEOUT_S:g} s, so the node's directory stays "
+                f"locked; check the disk, and end this process"
+            )
 
-    def resolve(error: BaseException | None) -> None:
-        if done.cancelled():
-            return
-        if error is None:
-            done.set_result(None)
-        else:
-            done.set_exception(error)
 
-    def call() -> None:
-        try:
-            function()
-        except BaseException as error:
-            loop.call_soon_threadsafe(resolve, error)
-        else:
-            loop.call_soon_threadsafe(resolve, None)
-
-    pool.submit(call)
-    await done
+def _call(function: Callable[[], T], done: asyncio.Future[T]) -> None:
+    outcome: Any
+    try:
+        resolve, outcome = done.set_result, function()
+    except BaseException as error:
+        resolve, outcome = done.set_exception, error  # type: ignore[assignment]
+    with suppress(RuntimeError):  # The loop is closed.
+        done.get_loop().call_soon_threadsafe(lambda: done.cancelled() or resolve(outcome))

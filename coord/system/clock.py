@@ -3,6 +3,7 @@
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from coord.interfaces import MemberMs, NodeMs
@@ -13,7 +14,7 @@ def _clock_reader(*clocks: str) -> Callable[[], int]:
     for name in clocks:
         if hasattr(time, name):
             clock: int = getattr(time, name)
-            return lambda: time.clock_gettime_ns(clock)
+            return partial(time.clock_gettime_ns, clock)
     return time.monotonic_ns
 
 
@@ -81,8 +82,7 @@ class SystemClock:
     def member_ms(self) -> MemberMs:
         return MemberMs(self._member.read_ms())
 
-    def engine_s(self) -> float:
-        return time.monotonic()
+    engine_s = staticmethod(time.monotonic)
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000

@@ -236,7 +236,7 @@ class SystemDisk:
                 os.close(file)
 
     def _path(self, name: str) -> str:
-        return os.path.join(self.directory, name)
+        return self.directory + os.sep + name
 
     def _open(self, name: str, flags: int = 0, *, append: bool = True) -> int:
         file = self._files.get(name)

@@ -3,7 +3,9 @@
 import os
 import signal
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 from coord.errors import Fatal
 
@@ -13,27 +15,36 @@ THREAD_START_TIMEOUT_S = 10
 
 def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
     """Returns a pool whose threads are all running, because starting them on demand could fail
-    later. Raises Fatal if they cannot be started now.
+    later. Raises Fatal if they cannot be started now."""
+    pool, release = ThreadPoolExecutor(count, name), threading.Event()
+    try:
+        with starting_threads():
+            for _ in range(count):
+                pool.submit(release.wait)
+    finally:
+        release.set()
+    return pool
+
+
+@contextmanager
+def starting_threads() -> Iterator[None]:
+    """Raises Fatal if the block cannot start its threads.
 
     Python waits forever for a thread that the kernel created but that has no memory to run. If the
     main thread hangs like that, the process exits with a message on standard error.
     """
-    pool, release = ThreadPoolExecutor(count, name), threading.Event()
     guarded = threading.current_thread() is threading.main_thread() and hasattr(signal, "SIGALRM")
     if guarded:
         before = signal.signal(signal.SIGALRM, _exit_without_thread)
         signal.alarm(THREAD_START_TIMEOUT_S)
     try:
-        for _ in range(count):
-            pool.submit(release.wait)
+        yield
     except (RuntimeError, MemoryError) as error:
         raise Fatal(f"{NO_THREAD} ({error})") from error
     finally:
-        release.set()
         if guarded:
             signal.alarm(0)
             signal.signal(signal.SIGALRM, before)
-    return pool
 
 
 NO_THREAD = (

@@ -20,7 +20,7 @@ async def test_a_hung_write_ends_the_wait_and_keeps_the_lock(tmp_path, monkeypat
     cluster, release = LocalCluster(tmp_path, nodes=1), threading.Event()
     config = load(cluster.config)
     node = await start_node(config, "n1")
-    getattr(node.coordinator, thread).submit(release.wait, 20)
+    getattr(node.coordinator, thread).call(lambda: release.wait(20))
     try:
         with pytest.raises(TimeoutError, match="check the disk"):
             await node.__aexit__()

@@ -28,13 +28,13 @@ def inject(*_):
 
 signal.signal(signal.SIGUSR1, inject)
 """
-HUNG_SNAPSHOT = "coordinator._snapshot_thread.submit(hang)"
+HUNG_SNAPSHOT = "coordinator._snapshot_thread.call(hang)"
 
 
 @pytest.mark.parametrize(
     ("fault", "asked"),
     [
-        pytest.param("coordinator._journal_thread.submit(hang)", True, id="journal"),
+        pytest.param("coordinator._journal_thread.call(hang)", True, id="journal"),
         pytest.param("asyncio.get_running_loop().call_soon(hang)", True, id="event loop"),
         pytest.param(f"{HUNG_SNAPSHOT}; coordinator._engine.close()", False, id="after a failure"),
     ],

@@ -1,6 +1,5 @@
 """Fatal findings are stored, shared between nodes, and end only when an operator acts."""
 
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -79,7 +78,7 @@ def coordinator_of_n3(kind):
     """Its only peer reports a finding about it."""
     reports = [n3(), NodeReport(node="n1", divergences=[finding(kind)])]
     cluster = SimpleNamespace(name="n3", roster=THREE, leading=False, nodes=lambda: reports)
-    check = StateCheck(cluster, ThreadPoolExecutor(), add_checkpoint=list, send_report=list)
+    check = StateCheck(cluster, None, add_checkpoint=list, send_report=list)
     for report in reports:
         check.on_report(report)
     return SimpleNamespace(state_check=check, run=check.run)

@@ -1,7 +1,6 @@
 """When the state check asks for checkpoints, and what it tells its peers. Time is simulated."""
 
 import asyncio
-from concurrent.futures import Executor, Future
 from hashlib import sha256
 
 import pytest
@@ -25,7 +24,7 @@ from coord.wire.states import state_digest
 from tests.support.node.reports import THREE, report
 
 
-class Node(Executor):
+class Node:
     """Node n1, and the thread in which it hashes."""
 
     name, roster, leading = "n1", THREE, True
@@ -40,11 +39,9 @@ class Node(Executor):
             send_report=self.send_report,
         )
 
-    def submit(self, function, *arguments):
+    async def call(self, function):
         self.now_s += self.hash_s
-        future = Future()
-        future.set_result(function(*arguments))
-        return future
+        return function()
 
     def nodes(self):
         return list(self.reports.values())

@@ -2,46 +2,59 @@
 
 import asyncio
 import threading
-from concurrent.futures import ThreadPoolExecutor
+import weakref
 
 import pytest
 
 from coord.errors import StorageError
-from coord.node.threads import run_in_thread
+from coord.node.threads import Worker, stop_threads
+from tools.polling import eventually
 
 
-async def test_the_caller_waits_for_the_call_while_the_loop_runs():
+@pytest.fixture
+def worker():
+    worker = Worker("test")
+    yield worker
+    stop_threads(worker)
+
+
+async def test_the_caller_waits_for_the_call_while_the_loop_runs(worker):
     started, release = threading.Event(), threading.Event()
 
     def block():
         started.set()
-        release.wait(10)
+        return release.wait(10)
 
-    with ThreadPoolExecutor(1) as pool:
-        caller = asyncio.create_task(run_in_thread(pool, block))
-        assert await asyncio.to_thread(started.wait, 10)
-        assert not caller.done()
-        release.set()
-        await asyncio.wait_for(caller, 10)
+    done = worker.call(block)
+    assert await asyncio.to_thread(started.wait, 10)
+    assert not done.done()
+    release.set()
+    assert await asyncio.wait_for(done, 10) is True
 
 
 @pytest.mark.parametrize("error", [StorageError("the disk failed"), MemoryError()])
-async def test_the_caller_gets_the_exception(error):
+async def test_the_caller_gets_the_exception(worker, error):
     def fail():
         raise error
 
-    with ThreadPoolExecutor(1) as pool, pytest.raises(type(error)):
-        await run_in_thread(pool, fail)
+    with pytest.raises(type(error)):
+        await worker.call(fail)
 
 
-async def test_a_call_ends_quietly_after_its_caller_was_cancelled():
+async def test_a_call_ends_quietly_after_its_caller_was_cancelled(worker):
     release, unhandled = threading.Event(), []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: unhandled.append(context))
-    with ThreadPoolExecutor(1) as pool:
-        caller = asyncio.create_task(run_in_thread(pool, release.wait))
-        await asyncio.sleep(0)
-        caller.cancel()
-        release.set()
-        await run_in_thread(pool, lambda: None)
-    assert caller.cancelled()
+    worker.call(release.wait).cancel()
+    release.set()
+    await worker.call(lambda: None)
     assert unhandled == []
+
+
+async def test_an_idle_thread_does_not_keep_its_last_call(worker):
+    def call():
+        pass
+
+    kept = weakref.ref(call)
+    await worker.call(call)
+    del call
+    await eventually(lambda: kept() is None)

@@ -311,8 +311,8 @@ class Outbox:
             return None
         self.owes_reply = self._send_empty = False
         response.header.CopyFrom(self._headers.now())
-        if self._sent_receipt is not self._headers.receipt:
-            response.header.receipt = self._sent_receipt = self._headers.receipt
+        if (receipt := self._headers.receipt()) is not self._sent_receipt:
+            response.header.receipt = self._sent_receipt = receipt
         # A node that has not applied the cluster's id yet sends the list once it has.
         if self._sent_nodes is not self._headers.node_list and response.header.cluster_id:
             self._sent_nodes = self._headers.node_list

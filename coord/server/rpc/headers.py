@@ -20,8 +20,7 @@ class Headers:
         self._coordinator = coordinator
         self._header: Header | None = None
         self._message = types_pb2.ResponseHeader()
-        self.receipt = b""
-        """As of the last call of `now`, whose header lacks it."""
+        self.receipt = coordinator.receipt
         self.node_list = build_node_list(coordinator)
         """Replaced by a new object when it changes, and never modified."""
 
@@ -46,7 +45,7 @@ class Headers:
     def with_receipt(self) -> types_pb2.ResponseHeader:
         header = types_pb2.ResponseHeader()
         header.CopyFrom(self.now())
-        header.receipt = self.receipt
+        header.receipt = self.receipt()
         return header
 
     def with_nodes(self) -> types_pb2.ResponseHeader:
@@ -62,7 +61,7 @@ class Headers:
         if header != self._header or uid != self._message.cluster_uid:
             if header.cluster_id != self._message.cluster_id:
                 self._refresh_node_list()  # It has the cluster's ancestors.
-            self._header, self.receipt = header, header.receipt
+            self._header = header
             self._message = types_pb2.ResponseHeader(
                 cluster_id=header.cluster_id,
                 cluster_uid=uid,

@@ -215,6 +215,9 @@ class OneNode:
             leader=self.leader.name if self.leader else None,
         )
 
+    def receipt(self) -> bytes:
+        return b""
+
     def status(self) -> EngineStatus:
         applied = self.state.applied
         return EngineStatus(
