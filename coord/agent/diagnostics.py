@@ -10,9 +10,9 @@ from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardedProcess
 from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
-from coord.agent.timeouts import scaled
 from coord.api.v1 import types_pb2
 from coord.errors import CoordError
+from coord.system.timeouts import scaled
 from coord.wire.diagnostics import MEMBER_WARNINGS_MAX, bounded_warnings
 from coord.wire.warnings import add_warnings
 
@@ -99,4 +99,4 @@ class DiagnosticsCollector:
                 level = logging.DEBUG if expected else logging.WARNING
                 log.log(level, "cannot examine the server's settings: %r", error)
                 self._examined = None
-            await asyncio.sleep(EXAMINE_S)
+            await asyncio.sleep(scaled(EXAMINE_S))

@@ -19,8 +19,8 @@ from coord.agent.config.member import MemberConfig
 from coord.agent.failed_starts import ExitCause
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
-from coord.agent.timeouts import scaled
 from coord.net.addresses import join_address
+from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 0.25
 """A hung file system or resolver must not delay the restart."""

@@ -9,10 +9,10 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor import Supervisor, SupervisorHandoff
-from coord.agent.timeouts import scaled
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.lease.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState
+from coord.system.timeouts import scaled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,6 @@ import logging
 from dataclasses import replace
 from typing import assert_never
 
-from coord.agent import timeouts
 from coord.agent.actions import (
     Action,
     ChangeRole,
@@ -46,6 +45,7 @@ from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.core.replication import ReplicationState
 from coord.interfaces import Clock, MemberMs
+from coord.system import timeouts
 
 log = logging.getLogger("coord.agent")
 

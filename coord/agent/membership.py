@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from coord.agent import timeouts
 from coord.agent.actions import Apply, Grant
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import RoleContext
@@ -30,6 +29,7 @@ from coord.errors import (
     Unavailable,
 )
 from coord.interfaces import Clock, MemberMs
+from coord.system import timeouts
 
 log = logging.getLogger("coord.agent")
 

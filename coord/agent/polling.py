@@ -12,9 +12,9 @@ from coord.agent.membership import GroupMembership
 from coord.agent.program import ProgramRunner
 from coord.agent.supervisor import Phase, Supervisor
 from coord.agent.tasks import BackgroundTasks
-from coord.agent.timeouts import scaled
 from coord.core.replication import Replication, ReplicationState
 from coord.interfaces import Clock
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -117,9 +117,9 @@ class DriverPoller:
             self._progress_task = self._tasks.start(refresh())
 
     async def _poll_status(self, driver: DatabaseDriver) -> None:
-        inherited_until_ms = self._now() + INHERITED_MS
+        inherited_until_ms = self._now() + scaled(INHERITED_MS)
         while True:
-            await asyncio.sleep(STATUS_POLL_S)
+            await asyncio.sleep(scaled(STATUS_POLL_S))
             if driver.replication() is not None or self._now() >= inherited_until_ms:
                 self._inherited = None
                 self.resumed.set()

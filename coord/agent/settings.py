@@ -11,6 +11,9 @@ if TYPE_CHECKING:
     from coord.client.transport.channel import Tls
     from coord.client.transport.directory import NodeDirectory
 
+HUNG_S = 50.0
+"""How long a program may take to answer a check whose timeout is not set."""
+
 
 class Run(IntEnum):
     """When the program runs."""

@@ -31,6 +31,7 @@ from coord.compat import accept_old_keywords
 from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
+from coord.system.timeouts import scaled
 
 ATTEMPT_TIMEOUT_MS = 2_000
 """How long to wait for one node before trying another: one or two elections."""
@@ -218,7 +219,9 @@ class Client:
                 if response is grpc.aio.EOF:
                     return
                 if first:  # A node of an older release is silent until a change.
-                    timeout_s = SILENCE_S if response.HasField("progress_interval") else None
+                    timeout_s = (
+                        scaled(SILENCE_S) if response.HasField("progress_interval") else None
+                    )
                 first = False
                 self._pool.note_response(endpoint, response.header)
                 if not response.progress:
@@ -231,7 +234,8 @@ class Client:
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
-        pool, deadline_ms = self._pool, self._clock.member_ms() + self._timeout_ms
+        pool, timeout_ms = self._pool, scaled(self._timeout_ms)
+        deadline_ms = self._clock.member_ms() + timeout_ms
         await self._prepare()
         errors: dict[str, CoordError] = {}
         while True:
@@ -241,10 +245,10 @@ class Client:
             left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
-                raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
+                raise Unavailable(f"no answer within {timeout_ms} ms ({details})")
             metadata = pool.metadata()
             timeout_s = pool.attempt_timeout_s(
-                self._timeout_ms / 1000, min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000
+                timeout_ms / 1000, min(left_ms, scaled(ATTEMPT_TIMEOUT_MS)) / 1000
             )
             try:
                 response: Response = await pool.call(

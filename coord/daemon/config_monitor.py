@@ -23,6 +23,7 @@ from coord.errors import ConfigError, CoordError
 from coord.node.interface import Coordinator
 from coord.server.admin.configuration import cluster_config
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.daemon")
 
@@ -52,7 +53,7 @@ class ConfigMonitor:
 
     async def _catch_up(self) -> None:
         while not self._caught_up:
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(scaled(POLL_S))
             if self._coordinator.header().leader and self._coordinator.state.settings.cluster_id:
                 with suppress(CoordError):
                     await self._coordinator.read_barrier()
@@ -62,7 +63,7 @@ class ConfigMonitor:
     async def _follow_file(self) -> None:
         seen = None
         while True:
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(scaled(POLL_S))
             version = await asyncio.to_thread(_file_version, self._file.path)
             if version != seen:
                 seen = version

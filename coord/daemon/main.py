@@ -36,6 +36,7 @@ from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
 from coord.system.fatal_errors import exit_on_fatal_errors
 from coord.system.logqueue import stderr
+from coord.system.timeouts import set_factor
 
 log = logging.getLogger("coord.daemon")
 
@@ -189,6 +190,7 @@ async def _serve(
         stderr.capture()
         file = read_file(path)
         config = _with_listen(file.config, name, listen)
+        set_factor(config.timing.timeout_factor)
         for warning in config.warnings:
             log.warning("configuration", extra={"line": warning.line, "finding": warning.message})
         starting = loop.create_task(

@@ -6,6 +6,7 @@ from dataclasses import replace
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.system import ServiceManager
+from coord.system.timeouts import scaled
 
 INTERVAL_S = 1.0
 
@@ -23,4 +24,4 @@ async def report_status(manager: ServiceManager, coordinator: Coordinator, clust
         if line != reported:
             manager.notify(STATUS=line)
             reported = line
-        await asyncio.sleep(INTERVAL_S)
+        await asyncio.sleep(scaled(INTERVAL_S))

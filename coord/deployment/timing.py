@@ -8,7 +8,7 @@ from math import ceil
 from pathlib import Path
 
 from coord.config.durations import format_duration
-from coord.config.lease_advice import advised_lease_ms
+from coord.config.lease_advice import DELAYS_PER_LEASE, advised_lease_ms
 from coord.config.load import parse, read_text
 from coord.config.schema import Config, Latencies, Timing
 from coord.config.timing import APPEND_PERIOD_MS, analyze_timing
@@ -19,6 +19,8 @@ from coord.net.addresses import split_address
 RENEWAL_STEPS = 4
 """A renewal may wait for the CPU of the member, its node, the leader and a follower."""
 ELECTION_STEP_MS = 500
+ELECTIONS_PER_LEASE = 7.5
+"""With a shorter lease, trouble on one node can cost a primary under the agent its role."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,14 +63,14 @@ def measure(connections: Sequence[Connection], config: Config) -> Latencies:
     return Latencies(**{f"{kind}_ms": ms for kind, ms in worst_ms.items()})
 
 
-def propose(path: Path, measured: Latencies) -> Proposal | None:
-    """None if the timing in the file suits the hosts."""
+def propose(path: Path, measured: Latencies, units: int = 1) -> Proposal | None:
+    """None if the timing in the file suits the hosts. `units`: the most that one of them runs."""
     text = read_text(path)
     config = parse(text, path)
     violations = analyze_timing(config, config.groups, measured).violations
     if all(violation.name == "objective" for violation in violations):
         return None
-    timing = _suitable_timing(config, measured)
+    timing = _suitable_timing(config, measured, units)
     values_ms = {
         "lease_default": timing.lease_default_ms,
         "election_min": timing.election_min_ms,
@@ -90,10 +92,11 @@ def propose(path: Path, measured: Latencies) -> Proposal | None:
     return proposal
 
 
-def _suitable_timing(config: Config, measured: Latencies) -> Timing:
-    """It has room for twice the measured delays, because the hosts were idle."""
+def _suitable_timing(config: Config, measured: Latencies, units: int) -> Timing:
+    """It has room for twice the measured delays, because the hosts were idle. A node may also have
+    to share its CPU with every other unit of its host."""
     commit_ms = measured.fsync_ms + measured.round_trip_ms
-    silence_ms = APPEND_PERIOD_MS + 2 * (measured.busy_ms + commit_ms)
+    silence_ms = APPEND_PERIOD_MS + max(2, units) * measured.busy_ms + 2 * commit_ms
     election_ms = ceil(silence_ms / ELECTION_STEP_MS) * ELECTION_STEP_MS
     timing = replace(
         config.timing,
@@ -102,5 +105,6 @@ def _suitable_timing(config: Config, measured: Latencies) -> Timing:
         assumed=measured,
     )
     delay_ms = 2 * (RENEWAL_STEPS * measured.busy_ms + commit_ms)
+    delay_ms = max(delay_ms, ceil(ELECTIONS_PER_LEASE * timing.election_max_ms / DELAYS_PER_LEASE))
     lease_ms = advised_lease_ms(replace(config, timing=timing), delay_ms)
     return replace(timing, lease_default_ms=max(lease_ms, timing.lease_default_ms))

@@ -47,6 +47,7 @@ from coord.node.threads import Worker, stop_threads
 from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
 from coord.system import trim_memory
+from coord.system.timeouts import scaled
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 
@@ -318,7 +319,7 @@ class Coordinator:
     async def _watch_quorum(self) -> None:
         while True:
             self._note_quorum()
-            await asyncio.sleep(QUORUM_CHECK_S)
+            await asyncio.sleep(scaled(QUORUM_CHECK_S))
 
     def _note_quorum(self) -> None:
         quorum, now_s = self.status().quorum, asyncio.get_running_loop().time()

@@ -26,6 +26,7 @@ from coord.interfaces import Disk
 from coord.node.findings import FatalFindings, find_rollback, is_fatal
 from coord.node.threads import Worker
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 from coord.wire.states import state_digest
 
 log = logging.getLogger("coord.node")
@@ -133,7 +134,7 @@ class StateCheck:
         last_s, cost_s = loop.time(), 0.0
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S):
+                async with asyncio.timeout(scaled(POLL_S)):
                     await self._wake.wait()
             self._wake.clear()
             # Before hashing: the digest that stops this node has then reached its peers.

@@ -46,6 +46,7 @@ from coord.router.reset import reset_connections
 from coord.router.settings import RouterSettings
 from coord.system import monotonic_s
 from coord.system.files import write_atomically
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.router")
 
@@ -400,11 +401,11 @@ class _Failures:
 
     @property
     def lasting(self) -> bool:
-        return self._last_s - self._first_s >= UNREACHABLE_S
+        return self._last_s - self._first_s >= scaled(UNREACHABLE_S)
 
     def update(self, count: int) -> None:
         now_s = monotonic_s()
-        if now_s - self._last_s > UNREACHABLE_S:
+        if now_s - self._last_s > scaled(UNREACHABLE_S):
             self._first_s = now_s
         if count > self._count:
             self._count, self._last_s = count, now_s

@@ -10,6 +10,7 @@ from typing import Final
 
 from coord.errors import CoordError
 from coord.router.haproxy_config import BACKEND, STREAM_NICE
+from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 5.0
 HAS_CONTENT_LENGTH: Final = 1
@@ -49,7 +50,7 @@ class Admin:
         """The longer timeout of the start applies, because another start would be no faster."""
 
     async def ask(self, command: str) -> str:
-        async with self._lock, asyncio.timeout(None if self.starting else TIMEOUT_S):
+        async with self._lock, asyncio.timeout(None if self.starting else scaled(TIMEOUT_S)):
             reader, writer = await asyncio.open_unix_connection(self._path)
             with closing(writer):
                 writer.write(f"{command}\n".encode())

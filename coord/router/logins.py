@@ -24,6 +24,7 @@ from coord.router.logins_probe import USER, Probe, probe_mysql, probe_postgres
 from coord.router.logins_reports import Reports
 from coord.router.nodes import Nodes
 from coord.router.settings import RouterSettings
+from coord.system.timeouts import scaled
 
 NODES_WAIT_S: Final = 0.25
 PROBE_WAIT_S: Final = 1.0
@@ -77,7 +78,7 @@ class Logins:
         """Call it every second while the member is a target. Raises OSError if it cannot tell."""
         reports, now = self._reports, asyncio.get_running_loop().time()
         server = self._servers.setdefault((member, address), _Server(address))
-        is_new, server.target_at = now > server.target_at + TARGET_S, now
+        is_new, server.target_at = now > server.target_at + scaled(TARGET_S), now
         await reports.refresh(
             nodes, None if is_new and member not in reports.rules else NODES_WAIT_S
         )
@@ -89,7 +90,7 @@ class Logins:
         if reports.is_awaited(member):
             raise OSError(f"the agent of {member} has not read its server's login rules yet")
         if task := self._probe_if_due(member, server, target=True):
-            await asyncio.wait([task], timeout=PROBE_WAIT_S)
+            await asyncio.wait([task], timeout=scaled(PROBE_WAIT_S))
         admission, rules = self._judge(member, server), reports.rules.get(member)
         report_suffices = rules is not None and server.sources and not rules.proxy_networks
         if not (admission.refusal or server.probe or (server.error and report_suffices)):
@@ -103,7 +104,9 @@ class Logins:
 
     def _check_others(self, now: float) -> StatusWarning | None:
         """A warning about a member that could take over. It waits for no probe."""
-        kept = {key: one for key, one in self._servers.items() if now < one.target_at + TARGET_S}
+        kept = {
+            key: one for key, one in self._servers.items() if now < one.target_at + scaled(TARGET_S)
+        }
         targets, refusal = {member for member, _ in kept}, None
         for other in self._reports.members.values():
             if not (other.id in targets or other.nofailover or self._reports.is_awaited(other.id)):
@@ -156,13 +159,13 @@ class Logins:
         if isinstance(server.error, ssl.SSLError) and self._settings.protocol == "mysql":
             pause = TLS_RETRY_S
         elif server.probe is None:
-            pause = PROBE_WAIT_S / 4 if target else LOG_LINE_S
+            pause = scaled(PROBE_WAIT_S) / 4 if target else LOG_LINE_S
         elif server.probe.admitted or server.probe.blocked:
-            pause = PROBE_S
+            pause = scaled(PROBE_S)
         elif self._reports.is_current(member):
             return None
         else:
-            pause = max(PROBE_S, LOG_LINE_S * server.probe.log_lines)
+            pause = max(scaled(PROBE_S), LOG_LINE_S * server.probe.log_lines)
         if asyncio.get_running_loop().time() < server.probed_at + pause:
             return None
         server.task = asyncio.create_task(self._probe(server))

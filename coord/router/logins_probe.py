@@ -16,6 +16,7 @@ from itertools import product
 from typing import Final
 
 from coord.net.addresses import split_address
+from coord.system.timeouts import scaled
 
 USER: Final = "coord_router_probe"
 TIMEOUT_S: Final = 15.0
@@ -136,7 +137,7 @@ async def probe_mysql(address: str, user: str, *, header: bool) -> Probe:
 async def _connect(
     address: str,
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    async with asyncio.timeout(TIMEOUT_S):
+    async with asyncio.timeout(scaled(TIMEOUT_S)):
         reader, writer = await asyncio.open_connection(*split_address(address))
         try:
             yield reader, writer

@@ -16,6 +16,7 @@ from coord.router.nodes import Nodes
 from coord.router.settings import RouterSettings
 from coord.system import monotonic_s
 from coord.system.files import write_atomically
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.router")
 
@@ -44,18 +45,20 @@ class Reports:
     def is_current(self, member: str) -> bool:
         """Whether a change of its rules would be reported."""
         examined = self.members.get(member, Member()).HasField("restart_pending")
-        return examined and member in self.rules and monotonic_s() < self._answered + GAP_S
+        return examined and member in self.rules and monotonic_s() < self._answered + scaled(GAP_S)
 
     def is_awaited(self, member: str) -> bool:
         """Whether an agent is about to report."""
         listed = self.members.get(member)
-        if listed is None or monotonic_s() > self._answered + GAP_S:
+        if listed is None or monotonic_s() > self._answered + scaled(GAP_S):
             return False
         if listed.HasField("logins"):
             return not listed.logins.known
         # A new leader has only had a heartbeat without diagnostics.
         unheard = listed.HasField("replication") and not listed.settings
-        new = member not in self.rules and monotonic_s() < self._missing_since[member] + GAP_S
+        new = member not in self.rules and monotonic_s() < self._missing_since[member] + scaled(
+            GAP_S
+        )
         return unheard and new
 
     async def refresh(self, nodes: Nodes, timeout_s: float | None) -> None:
@@ -79,7 +82,7 @@ class Reports:
         missing = (self.members.keys() | self.rules.keys()) - reporting.keys()
         since = self._missing_since = {id: self._missing_since.get(id, now) for id in missing}
         # A member's first heartbeat to a new leader can take most of its lease.
-        keep_s = GAP_S + max((one.lease.seconds for one in response.members), default=0)
+        keep_s = scaled(GAP_S) + max((one.lease.seconds for one in response.members), default=0)
         rules = {id: one for id, one in self.rules.items() if now < since.get(id, now) + keep_s}
         rules |= {id: one for id, one in reporting.items() if one.known}
         if rules != self.rules:

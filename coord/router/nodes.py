@@ -11,6 +11,7 @@ from coord.client.transport.channel import Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.errors import ConfigError, CoordError
 from coord.router.view import View
+from coord.system.timeouts import scaled
 
 CALL_TIMEOUT_MS: Final = 2_000
 """Longer than an election."""
@@ -75,7 +76,7 @@ class Nodes(Client):
                 for endpoint in endpoints - watches.keys():
                     watches[endpoint] = asyncio.create_task(self._follow_node(endpoint, on_view))
                 failed, _ = await asyncio.wait(
-                    watches.values(), timeout=RETRY_S, return_when=asyncio.FIRST_COMPLETED
+                    watches.values(), timeout=scaled(RETRY_S), return_when=asyncio.FIRST_COMPLETED
                 )
                 for watch in failed:
                     watch.result()
@@ -88,7 +89,9 @@ class Nodes(Client):
         request = discovery_pb2.WatchRequest(group=self._group, progress=True)
         while True:
             try:
-                async with aclosing(self._watch_node(endpoint, request, SILENCE_S)) as responses:
+                async with aclosing(
+                    self._watch_node(endpoint, request, scaled(SILENCE_S))
+                ) as responses:
                     async for response in responses:
                         if response.groups or response.complete or response.deleted_groups:
                             on_view(self._view(response.index, self._only_slot(response)))
@@ -96,7 +99,7 @@ class Nodes(Client):
                 raise
             except (CoordError, TimeoutError):
                 pass
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(scaled(RETRY_S))
 
     def _only_slot(self, response: discovery_pb2.WatchResponse) -> types_pb2.Slot:
         slots = [slot for group in response.groups for slot in group.slots]

@@ -13,6 +13,7 @@ from psycopg.rows import dict_row
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
 from coord.router.pgbouncer_config import ADMIN, CONSOLE
+from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 10
 PROBE_TIMEOUT_S: Final = 2
@@ -29,7 +30,7 @@ async def accepts_logins(address: str) -> bool:
     the event loop even from a thread, and its `connect` does not report the error's code."""
     body = PROTOCOL_3 + f"user\0{ADMIN}\0database\0postgres\0\0".encode()
     try:
-        async with asyncio.timeout(PROBE_TIMEOUT_S):
+        async with asyncio.timeout(scaled(PROBE_TIMEOUT_S)):
             reader, writer = await asyncio.open_connection(*split_address(address))
             with closing(writer):
                 writer.write((4 + len(body)).to_bytes(4) + body)

@@ -19,6 +19,7 @@ from coord.core.warnings import RouterCode, StatusWarning
 from coord.net.addresses import split_address
 from coord.router.pgbouncer_console import PROTOCOL_3, Row
 from coord.router.pgbouncer_users import SCRAM_SECRET, Users
+from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 5
 PAUSE_S: Final = 0.5
@@ -109,7 +110,7 @@ async def accepts(
     """None: the server did not say, for example because it is down or has no rule for the user."""
     hashed = SCRAM_SECRET.fullmatch(secret) or _MD5_SECRET.fullmatch(secret)
     try:
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(scaled(TIMEOUT_S)):
             return await (_compare if hashed else _log_in)(address, tls, database, name, secret)
     except (OSError, EOFError, ValueError):
         return None

@@ -17,6 +17,7 @@ from coord.router.proxy import Proxy
 from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
+from coord.system.timeouts import scaled, set_factor
 from coord.wire.api import duration_to_proto
 from coord.wire.diagnostics import bounded_warnings
 from coord.wire.warnings import add_warnings
@@ -199,7 +200,7 @@ class Router:
                     failed_at, self._disputed = asked_at, True
             else:
                 failed_at = None
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(scaled(RETRY_S))
 
     def _lose_nodes(self, error: CoordError) -> None:
         if not self._cut_off:
@@ -243,8 +244,9 @@ class Router:
             self._report_error, routes.awaited = type(error), False
             if settings.spreads and self._remembered:
                 self._lose_nodes(error)
-            await asyncio.sleep(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S)
+            await asyncio.sleep(scaled(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S))
             return
+        set_factor(max(1.0, response.timeout_factor))
         if self._report_error or not self._registered:
             log.info("registered as %s", self._identity.id)
         self._registered, self._report_error = True, None
@@ -256,10 +258,9 @@ class Router:
             response.request_timeout.ToMilliseconds()
             or response.drain_timeout.ToMilliseconds() * DRAIN_SHARE
         ) / 1000
+        pause_s = response.lease.ToMilliseconds() / 3000 or RETRY_S
         often = settings.spreads or DRAIN in targets.values()
-        await asyncio.sleep(
-            REPORT_OFTEN_S if often else response.lease.ToMilliseconds() / 3000 or RETRY_S
-        )
+        await asyncio.sleep(min(scaled(REPORT_OFTEN_S), pause_s) if often else pause_s)
 
     async def _save(self) -> NoReturn:
         settings = self.settings
@@ -271,7 +272,7 @@ class Router:
                 await asyncio.to_thread(views.save, settings, self._view, self._listed, nodes)
             except OSError as error:
                 self._log("save", f"cannot save the last primary: {error}", logging.WARNING)
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(scaled(RETRY_S))
                 self._save_now.set()
 
     def _log(self, subject: str, text: str, level: int = logging.INFO) -> None:

@@ -15,6 +15,7 @@ from coord.router.proxy import Proxy, Server
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets
 from coord.system.events import wait_at_most
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.router")
 
@@ -107,7 +108,7 @@ class Routes:
         """Raises an error if the proxy fails, or does not do what it was told."""
         failed_before, warnings = False, list[StatusWarning]()
         while True:
-            await wait_at_most(self._failed, CHECK_S)
+            await wait_at_most(self._failed, scaled(CHECK_S))
             if self._failure:
                 raise self._failure
             async with self._order() as proxy:
@@ -146,12 +147,12 @@ class Routes:
                 admission = await self._admit(target.member, address)
             except (ValueError, OSError, CoordError) as error:
                 if route.sending or route.refused:  # The last answer stands.
-                    await asyncio.sleep(CHECK_S)
+                    await asyncio.sleep(scaled(CHECK_S))
                     continue
                 summary = f"cannot use {target.address[:100]!r}, the address of {target.member}"
                 why = f": {str(error)[:200] or 'no answer in time'}"
                 self._warn(route, RouterCode.TARGET_UNUSABLE(summary, why))
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(scaled(RETRY_S))
                 continue
             self._warn(route, admission.refusal or admission.warning)
             async with self._order() as proxy:
@@ -171,7 +172,7 @@ class Routes:
             if begins:
                 term = "" if self.settings.spreads else f", term {target.number}"
                 log.info("sending to %s at %s%s", target.member, address, term)
-            await asyncio.sleep(CHECK_S)
+            await asyncio.sleep(scaled(CHECK_S))
 
     async def _drain(self, proxy: Proxy, target: Target, route: _Route, address: str) -> None:
         if route.sending:  # One long request must not make all other callers wait.
@@ -199,7 +200,7 @@ class Routes:
         began_s = clock()
         try:
             while (left_s := began_s + self.request_timeout_s - clock()) > 0:
-                await asyncio.wait({task}, timeout=min(left_s, CHECK_S))
+                await asyncio.wait({task}, timeout=min(left_s, scaled(CHECK_S)))
                 if task.done():
                     task.result()
                     return True
@@ -210,7 +211,7 @@ class Routes:
     @asynccontextmanager
     async def _order(self) -> AsyncIterator[Proxy]:
         assert self._proxy is not None
-        async with self._ordering, asyncio.timeout(ORDER_TIMEOUT_S):
+        async with self._ordering, asyncio.timeout(scaled(ORDER_TIMEOUT_S)):
             yield self._proxy
 
     async def _apply(self, proxy: Proxy) -> None:

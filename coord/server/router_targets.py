@@ -10,6 +10,7 @@ from coord.core.planning.router_reports import OWNERS, RouterReport
 from coord.core.serving import SlotState, slot_state, why_no_standby
 from coord.core.state import Group
 from coord.node.interface import Coordinator
+from coord.system.timeouts import scaled
 
 SEND, KEEP, DRAIN = "send", "keep", "drain"
 UNFIT_MS: Final = 5_000
@@ -104,7 +105,7 @@ class TargetChoice:
         if was_fit not in (None, fit):
             changed_ms = self._now_ms
         self._router.fitness[handle] = (fit, changed_ms)
-        if changed_ms is None or self._now_ms - changed_ms >= (FIT_MS if fit else UNFIT_MS):
+        if changed_ms is None or self._now_ms - changed_ms >= (FIT_MS if fit else scaled(UNFIT_MS)):
             return _Rank.WANTED if fit else _Rank.OUT
         return _Rank.UNPROVEN if fit else _Rank.UNFIT
 

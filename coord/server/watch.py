@@ -18,6 +18,7 @@ from coord.errors import TooMuch, Unavailable
 from coord.node.interface import Coordinator
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.headers import Headers
+from coord.system.timeouts import scaled
 from coord.wire.api import duration_to_proto, transition_to_proto
 
 WAITING_MAX: Final = 100
@@ -142,14 +143,15 @@ class WatchHub:
         """Sends progress messages, and ends the watches while this node has no majority."""
         isolated_ms = quiet_ms = 0
         node_list = self._headers.node_list
+        step_ms = min(scaled(MONITOR_MS), PROGRESS_MS // 2)
         while True:
-            await asyncio.sleep(MONITOR_MS / 1000)
-            quiet_ms += MONITOR_MS
+            await asyncio.sleep(step_ms / 1000)
+            quiet_ms += step_ms
             if not self._watchers or self._coordinator.status().is_current:
                 isolated_ms = 0
             else:
-                isolated_ms += MONITOR_MS
-            if isolated_ms >= ISOLATED_MS:
+                isolated_ms += step_ms
+            if isolated_ms >= scaled(ISOLATED_MS):
                 await _in_batches(list(self._watchers), Watcher.end_as_isolated)
             elif quiet_ms >= PROGRESS_MS or node_list is not self._headers.node_list:
                 quiet_ms, node_list = 0, self._headers.node_list

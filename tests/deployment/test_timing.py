@@ -25,18 +25,28 @@ def test_hosts_that_can_hold_the_defaults_keep_them(file):
 @pytest.mark.parametrize(
     ("measured", "lease_s"),
     [
-        (SLOW, 20),
+        (SLOW, 30),
         (Latencies(busy_ms=3000), 120),
-        (Latencies(fsync_ms=400), 10),
-        (Latencies(round_trip_ms=150), 5),
+        (Latencies(fsync_ms=400), 15),
+        (Latencies(round_trip_ms=150), 10),
     ],
 )
 def test_a_proposal_is_valid_and_sufficient(file, measured, lease_s):
     proposal = propose(file, measured)
     assert not proposal.obstacle
     file.write_text(file.read_text() + proposal.section)
-    assert load(file).timing.lease_default_ms == 1000 * lease_s
+    timing = load(file).timing
+    assert timing.lease_default_ms == 1000 * lease_s >= 7.5 * timing.election_max_ms
     assert propose(file, measured) is None
+
+
+def test_more_units_on_a_slow_host_get_a_longer_election_timeout(file):
+    assert [propose(file, SLOW, units).values["election_min"] for units in (1, 2, 4)] == [
+        "1500ms",
+        "1500ms",
+        "2500ms",
+    ]
+    assert propose(file, Latencies(busy_ms=100), units=10) is None
 
 
 @pytest.mark.parametrize(

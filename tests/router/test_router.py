@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 
@@ -248,3 +248,20 @@ async def test_the_router_of_an_agent_continues_if_its_member_cannot_join(tmp_pa
             return await post(port) == "refused"
 
         await eventually(refuses)
+
+
+@pytest.mark.parametrize("slow", [True, False])
+async def test_a_router_is_patient_with_stalled_nodes_only_on_slow_hosts(tmp_path, slow):
+    timing = '[timing]\nlease_default = "45s"\nelection_min = "3s"\nelection_max = "6s"\n'
+    settings = '[[group]]\nname = "payments"\n' + timing * slow
+    async with (
+        LocalCluster(tmp_path, nodes=1, settings=settings) as cluster,
+        RouterProcess(cluster, cluster.spare_ports[0], "--to", "standbys") as router,
+    ):
+        await router.until_logged("registered as")
+        node = cluster.nodes["n1"].process
+        node.send_signal(signal.SIGSTOP)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(3.5 if slow else None):  # The length of the stall.
+                await router.until_logged("not registered")
+        assert router.is_registered == slow

@@ -112,6 +112,16 @@ async def test_renewals_write_nothing_and_silence_ends_a_registration(serving):
         assert env.node.routers == []
 
 
+async def test_a_router_on_slow_hosts_may_be_silent_for_longer(serving):
+    async with serving(Node()) as env:
+        env.node.timeout_factor = 4
+        assert (await report(env)).timeout_factor == 4
+        env.node.pass_ms(4 * LEASE_MS - 100)
+        assert env.node.routers == ["r1"]
+        env.node.pass_ms(200)
+        assert env.node.routers == []
+
+
 def test_a_new_leader_gives_each_router_a_full_lease():
     node = Node("r1")
     node.pass_ms(LEASE_MS - 100)

@@ -26,11 +26,11 @@ from coord.agent.settings import (
     StopMode,
     VirtualIp,
 )
-from coord.agent.timeouts import DefaultMs
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
 from coord.net.addresses import split_host_port
+from coord.system.timeouts import DefaultMs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

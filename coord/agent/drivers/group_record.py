@@ -14,7 +14,6 @@ from coord.agent.drivers.leaving import LeavingStandby
 from coord.agent.drivers.lineage import LineageRecord
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
-from coord.agent.timeouts import scaled
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client
@@ -32,6 +31,7 @@ from coord.errors import (
 )
 from coord.interfaces import Clock, NodeMs
 from coord.system import SystemRandomSource
+from coord.system.timeouts import scaled
 
 RPC_TIMEOUT_S = 2.0
 """For one attempt on one node."""

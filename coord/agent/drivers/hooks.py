@@ -10,8 +10,8 @@ from coord.agent.drivers.findings import Finding, warning
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of, without_url
 from coord.agent.settings import Hooks, Program, Run
-from coord.agent.timeouts import effective_ms
 from coord.errors import Unavailable
+from coord.system.timeouts import effective_ms
 from coord.tls.openssl import https_context
 
 SUCCESS_STATUSES = (200, 201, 202, 204)

@@ -19,10 +19,10 @@ from coord.agent.drivers.lineage import (
 )
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.settings import Identity
-from coord.agent.timeouts import scaled
 from coord.core.replication import UNCOMPARED
 from coord.errors import Conflict, CoordError
 from coord.interfaces import Clock, MemberMs
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from coord.api.v1.types_pb2 import AddressRule, LoginRules
 from coord.net.sockets import resolve
+from coord.system.timeouts import scaled
 
 EVERYWHERE: Final = "*"
 REPORT_BYTES: Final = 3000
@@ -48,7 +49,7 @@ def network(text: str) -> str:
 def _interfaces() -> Any:
     command, path = ("ip", "-j", "address", "show"), "/usr/sbin:/sbin:/usr/bin:/bin"
     return json.loads(
-        subprocess.check_output(command, env={"PATH": path}, timeout=LOOKUP_TIMEOUT_S)
+        subprocess.check_output(command, env={"PATH": path}, timeout=scaled(LOOKUP_TIMEOUT_S))
     )
 
 
@@ -71,7 +72,7 @@ class Hosts:
         if literal := network(name):
             return [literal]
         try:
-            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+            async with asyncio.timeout(scaled(LOOKUP_TIMEOUT_S)):
                 if name not in ("samehost", "samenet"):
                     return sorted(network(ip.partition("%")[0]) for ip in await resolve(name))
                 links = await asyncio.to_thread(_interfaces)

@@ -4,6 +4,7 @@ from collections.abc import Hashable, Iterable
 from typing import Final
 
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 STALL_MS: Final = 3000
 """Longer than a primary under `on` takes to continue without such a standby."""
@@ -25,4 +26,4 @@ class StallTimer:
         """`waits` has a value for each present wait, which changes whenever that makes progress.
         Returns whether one has made none for STALL_MS."""
         self._since_ms = {wait: self._since_ms.get(wait, now) for wait in waits}
-        return any(now - since >= STALL_MS for since in self._since_ms.values())
+        return any(now - since >= scaled(STALL_MS) for since in self._since_ms.values())

@@ -18,6 +18,7 @@ from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -70,7 +71,7 @@ class Volumes:
         problems = (why_unwritable(directory, needed) for directory in self._found)
         self._problem = problem = next(filter(None, problems), "")
         self.warnings = [*filter(None, map(_space_warning, self._found))][:1]
-        self._test_at_ms = self._now() + INTERVAL_MS
+        self._test_at_ms = self._now() + scaled(INTERVAL_MS)
         return problem
 
 

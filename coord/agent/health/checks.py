@@ -15,11 +15,11 @@ from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import without_url
 from coord.agent.settings import About, Check, CheckKind
-from coord.agent.timeouts import DefaultMs, effective_ms, paced, scaled
 from coord.core.warnings import StatusWarning
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
 from coord.system.process import process_stat
+from coord.system.timeouts import DefaultMs, effective_ms, scaled
 from coord.tls.openssl import https_context
 
 PROMPT_FIRST_S, PROMPT_GROWTH, PROMPT_LAST_S = 0.01, 1.1, 0.05
@@ -112,7 +112,7 @@ class Checks:
             self._on_result(check.name, not failure, failure)
             interval_s, cost_s = check.interval_ms / 1000, process_cpu_s() - began_s
             if check.by_driver and not failure:
-                interval_s = paced(interval_s, cost_s)
+                interval_s = scaled(interval_s)
             if self._awaited(check.name):
                 # A single attempt may have imported a library.
                 rest_s, last_cost_s = PROMPT_REST * min(cost_s, last_cost_s), cost_s

@@ -15,10 +15,10 @@ from urllib.parse import urlsplit
 
 from coord.agent.health.backlog import Backlog, read_backlog
 from coord.agent.process import procfs
-from coord.agent.settings import Check, CheckKind
-from coord.agent.timeouts import HUNG_S, effective_ms, scaled
+from coord.agent.settings import HUNG_S, Check, CheckKind
 from coord.core.warnings import MemberCode, StatusWarning
 from coord.net.addresses import split_address
+from coord.system.timeouts import effective_ms, scaled
 
 log = logging.getLogger("coord.agent")
 

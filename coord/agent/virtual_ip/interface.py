@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from coord.agent.settings import VirtualIp
-from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

@@ -15,7 +15,6 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of
 from coord.agent.settings import VirtualIp
 from coord.agent.supervisor import Supervisor
-from coord.agent.timeouts import effective_ms, scaled
 from coord.agent.virtual_ip import interface as host
 from coord.agent.virtual_ip.announce import announce
 from coord.agent.virtual_ip.interface import Interface
@@ -24,6 +23,7 @@ from coord.errors import Unavailable
 from coord.interfaces import Clock
 from coord.system.events import wait_at_most
 from coord.system.fatal_errors import mark_essential
+from coord.system.timeouts import effective_ms, scaled
 
 log = logging.getLogger("coord.agent")
 

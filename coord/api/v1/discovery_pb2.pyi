@@ -164,15 +164,17 @@ class RouterTarget(_message.Message):
     def __init__(self, member: _Optional[str] = ..., address: _Optional[str] = ..., session: _Optional[int] = ..., action: _Optional[str] = ...) -> None: ...
 
 class ReportRouterResponse(_message.Message):
-    __slots__ = ("header", "lease", "drain_timeout", "request_timeout", "targets")
+    __slots__ = ("header", "lease", "drain_timeout", "request_timeout", "targets", "timeout_factor")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     DRAIN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     TARGETS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_FACTOR_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     lease: _duration_pb2.Duration
     drain_timeout: _duration_pb2.Duration
     request_timeout: _duration_pb2.Duration
     targets: _containers.RepeatedCompositeFieldContainer[RouterTarget]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., targets: _Optional[_Iterable[_Union[RouterTarget, _Mapping]]] = ...) -> None: ...
+    timeout_factor: float
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., targets: _Optional[_Iterable[_Union[RouterTarget, _Mapping]]] = ..., timeout_factor: _Optional[float] = ...) -> None: ...

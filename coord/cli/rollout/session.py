@@ -61,7 +61,9 @@ def deploy_hosts(
         ]
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
             click.echo("measuring the hosts", err=True)
-            if timing := propose(path, measure([*map(site.connect, surveys)], config)):
+            hosts = [*map(site.connect, surveys)]
+            units = max(len(one.host.units) for one in hosts)
+            if timing := propose(path, measure(hosts, config), units):
                 notes.append(_describe_proposal(timing))
         checks = stack.enter_context(ExitStack())
         if not dry_run and (pins or (timing and not timing.obstacle)):

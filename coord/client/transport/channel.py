@@ -166,9 +166,12 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
 
 
 def with_longer_timeouts(options: Options, factor: float) -> Options:
-    """For a slow peer: multiplies the timeouts for connecting and for pings."""
+    """For a slow peer: multiplies the timeouts for connecting and for pings, and their interval."""
     patient = {**options, **PATIENT_CONNECT}
-    keys = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms", *PATIENT_CONNECT)
+    interval = "grpc.keepalive_time_ms"
+    if factor > 1:  # gRPC pings at most once a second, whatever this says.
+        patient[interval] = max(int(patient[interval]), 1000)
+    keys = (interval, "grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms", *PATIENT_CONNECT)
     return patient | {key: min(round(int(patient[key]) * factor), 2**31 - 1) for key in keys}
 
 

@@ -26,6 +26,7 @@ from coord.client.transport.channel import (
     Token,
     error_of,
     open_channel,
+    with_longer_timeouts,
 )
 from coord.client.transport.credentials import SHARED_READ_S, Credentials
 from coord.client.transport.directory import NodeDirectory
@@ -35,6 +36,7 @@ from coord.errors import Conflict, CoordError, OutcomeUnknown, TooMuch, Unauthen
 from coord.interfaces import Clock, RandomSource
 from coord.net.overload import LoadMeter
 from coord.system.logqueue import sdk_logger
+from coord.system.timeouts import scaled
 from coord.wire.identity import is_foreign_error
 
 log = sdk_logger("coord.client")
@@ -88,8 +90,8 @@ class ChannelPool:
         self._credentials = Credentials(tls, token)
         self._options = options
         self._channels: dict[str, grpc.aio.Channel] = {}
-        self._channel_credentials: grpc.ChannelCredentials | None = None
-        """What `_channels` were opened with."""
+        self._opened_with: tuple[grpc.ChannelCredentials | None, float] = (None, 1.0)
+        """The credentials and the timeout factor of `_channels`."""
         self._retired: set[grpc.aio.Channel] = set()
         self._surveyed: set[str] = set()
         """Endpoints whose channels were opened for a survey."""
@@ -181,16 +183,17 @@ class ChannelPool:
         return self.cluster.verdict(self.clock.member_ms())
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
-        credentials = self._credentials.channel_credentials
-        if credentials is not self._channel_credentials:
-            # A channel reconnects with the credentials that it was opened with.
-            self._channel_credentials = credentials
+        credentials, factor = self._credentials.channel_credentials, scaled(1.0)
+        if (credentials, factor) != self._opened_with:
+            # A channel keeps both, also when it reconnects.
+            self._opened_with = credentials, factor
             for name in list(self._channels):
                 self._retire(name)
         if endpoint not in self._channels:
             new = NEW_CONNECTION if endpoint in self._discarded else {}
             self._discarded.discard(endpoint)
-            self._channels[endpoint] = open_channel(endpoint, credentials, {**self._options, **new})
+            options = with_longer_timeouts(self._options, factor) if factor > 1 else self._options
+            self._channels[endpoint] = open_channel(endpoint, credentials, {**options, **new})
             self._known_certificates[self._channels[endpoint]] = self._credentials.certificate
             if self._credentials.renewable:
                 self._start("reload", self._reload_credentials)
@@ -285,7 +288,7 @@ class ChannelPool:
 
         if "reload" in self._tasks and not renewed():
             self._reload_now.set()
-            await _wait(self._reloaded, CONNECT_TIMEOUT_S)
+            await _wait(self._reloaded, scaled(CONNECT_TIMEOUT_S))
         return renewed()
 
     def follow_nodes(self, *, ask_now: bool = False) -> None:
@@ -414,14 +417,14 @@ class ChannelPool:
             with suppress(grpc.aio.UsageError):  # The channel has been closed meanwhile.
                 try:
                     await DiscoveryServiceStub(channel).ListNodes(
-                        request, timeout=REFRESH_TIMEOUT_S, metadata=self.metadata()
+                        request, timeout=scaled(REFRESH_TIMEOUT_S), metadata=self.metadata()
                     )
                 except grpc.aio.AioRpcError as rpc_error:
                     if isinstance(error_of(rpc_error), Unavailable | TooMuch | Unauthenticated):
                         continue  # It is repeated after the next reload.
                 if channel in self._known_certificates:
                     self._known_certificates[channel] = certificate
-        await asyncio.sleep(REFRESH_TIMEOUT_S)  # While calls fail, reloads are frequent.
+        await asyncio.sleep(scaled(REFRESH_TIMEOUT_S))  # While calls fail, reloads are frequent.
 
     async def _test_addresses(self) -> None:
         """Only connects. It makes no call, so it costs the nodes' event loops nothing."""
@@ -439,7 +442,7 @@ class ChannelPool:
         credentials = self._credentials.channel_credentials
         async with open_channel(address, credentials, self._options) as channel:
             with suppress(TimeoutError):
-                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                async with asyncio.timeout(scaled(CONNECT_TIMEOUT_S)):
                     while (state := channel.get_state(try_to_connect=True)) in _CONNECTING:
                         await channel.wait_for_state_change(state)
                 if state is grpc.ChannelConnectivity.READY:
@@ -462,7 +465,7 @@ class ChannelPool:
             request = discovery_pb2.ListNodesRequest()
             try:
                 response = await self.call(
-                    endpoint, DiscoveryServiceStub, "ListNodes", request, REFRESH_TIMEOUT_S
+                    endpoint, DiscoveryServiceStub, "ListNodes", request, scaled(REFRESH_TIMEOUT_S)
                 )
             except Unavailable:
                 pass

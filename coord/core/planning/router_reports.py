@@ -23,6 +23,8 @@ class RouterReport:
     """Before its first report: when this leader first saw its registration."""
     to: str | None = None
     """None: it has not reported to this leader. Empty: it sends no status."""
+    timeout_factor: float = 1
+    """On slow hosts, its reports may be that much later."""
     sessions: bool = False
     warnings: tuple[StatusWarning, ...] = ()
     holding_since: tuple[Term, MonoMs] | None = None
@@ -41,7 +43,7 @@ class RouterReport:
     @property
     def silent_at_ms(self) -> MonoMs:
         """From then on, nothing waits for it."""
-        return MonoMs(self.heard_ms + DRAIN_TIMEOUT_MS)
+        return MonoMs(self.heard_ms + round(DRAIN_TIMEOUT_MS * self.timeout_factor))
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,17 +35,22 @@ def move_allowance_ms(group: Group | None) -> int:
 
 
 def plan_expiries(group: Group, reports: dict[str, RouterReport], now_ms: MonoMs) -> Plan:
+    ends_ms = {
+        id_: report.heard_ms + round(LEASE_MS * report.timeout_factor)
+        for id_, report in reports.items()
+    }
     expiries: list[Proposal] = [
         (
             ReportRouter(group=group.name, router=router, leave=True),
-            f"{group.name}: router {router.id} sent no report for {LEASE_MS} ms",
+            f"{group.name}: router {router.id} sent no report for "
+            f"{ends_ms[router.id] - reports[router.id].heard_ms} ms",
         )
         for router in group.routers
-        if now_ms >= reports[router.id].heard_ms + LEASE_MS
+        if now_ms >= ends_ms[router.id]
     ]
     if expiries or not reports:
         return expiries, None
-    return [], MonoMs(min(report.heard_ms for report in reports.values()) + LEASE_MS)
+    return [], MonoMs(min(ends_ms.values()))
 
 
 def _drain_limit_ms(group: Group, report: RouterReport | None, began_ms: int) -> int:

@@ -46,6 +46,8 @@ RETRY_MIN_S, RETRY_MAX_S = 0.1, 0.5
 """The delay between dials. Up to half is subtracted at random, so that nodes do not synchronize."""
 TICK_S = 0.2
 """Each link sends at least one frame at this interval."""
+TICKS_AT_ONCE = 2
+"""On slow hosts. With more, a peer that still has the default timing would close the link."""
 SILENT_TICKS = 5
 """A link is closed after this many ticks (1 s) without input. Ticks are counted instead of reading
 a clock, so that after a stall of this process pending frames are read before a link times out."""
@@ -252,10 +254,11 @@ class PeerLinks:
         return link
 
     async def _keep_alive(self) -> None:
+        ticks = min(self._timeout_factor, TICKS_AT_ONCE)
         while True:
-            await asyncio.sleep(TICK_S)
+            await asyncio.sleep(ticks * TICK_S)
             for link in list(self._links.values()):
-                if link.silent_ticks >= SILENT_TICKS * self._timeout_factor:
+                if link.silent_ticks * ticks >= SILENT_TICKS * self._timeout_factor:
                     link.abort()
                     continue
                 link.silent_ticks += 1

@@ -26,6 +26,7 @@ from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 from coord.wire.api import check_name, duration_to_proto
 from coord.wire.configuration import (
     group_from_proto,
@@ -178,5 +179,5 @@ def config_warnings(coordinator: Coordinator) -> Iterator[StatusWarning]:
 
 
 def _live_reports(coordinator: Coordinator) -> list[peer_pb2.NodeReport]:
-    live = {coordinator.name, *recent_reports(coordinator, SILENT_MS)}
+    live = {coordinator.name, *recent_reports(coordinator, scaled(SILENT_MS))}
     return [report for report in coordinator.nodes() if report.node in live]

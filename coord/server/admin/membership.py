@@ -39,6 +39,7 @@ from coord.server.admin.submit import CommandSubmitter
 from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
+from coord.system.timeouts import scaled
 from coord.wire.api import check_name
 
 log = logging.getLogger("coord.server.membership")
@@ -133,7 +134,10 @@ class MembershipHandlers:
 
     def _current_roster(self) -> Roster:
         """The current configuration, with the incarnations that nodes report. Raises Conflict."""
-        roster, reports = self._coordinator.roster, recent_reports(self._coordinator, SILENT_MS)
+        roster, reports = (
+            self._coordinator.roster,
+            recent_reports(self._coordinator, scaled(SILENT_MS)),
+        )
         outdated = [
             name for name, report in reports.items() if report.feature_level < MEMBERSHIP_LEVEL
         ]
@@ -175,7 +179,7 @@ class MembershipHandlers:
     async def run(self) -> None:
         """Promotes learners that have caught up, while this node leads. Runs until cancelled."""
         while True:
-            await asyncio.sleep(PROMOTE_INTERVAL_S)
+            await asyncio.sleep(scaled(PROMOTE_INTERVAL_S))
             if not self._coordinator.leading:
                 continue
             for node in self._coordinator.state.roster.nodes:
@@ -183,7 +187,7 @@ class MembershipHandlers:
                     await self._promote(node)
 
     async def _promote(self, node: Node) -> None:
-        report = recent_reports(self._coordinator, SILENT_MS).get(node.name)
+        report = recent_reports(self._coordinator, scaled(SILENT_MS)).get(node.name)
         status = self._coordinator.status()
         match = next((p.match_index for p in status.peers if p.name == node.name), 0)
         if report is None or match + LAG_MAX < status.commit_index:

@@ -12,6 +12,7 @@ from coord.node.disk_warnings import disk_warnings
 from coord.node.interface import Coordinator
 from coord.node.state_check import divergences, explain
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 from coord.wire.api import duration_to_proto
 
 SILENT_MS: Final = 3_500
@@ -50,7 +51,9 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
                 node.role = "former leader"
             if report.abstaining:
                 node.role = "abstaining"
-        if name in disconnected or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
+        if name in disconnected or (
+            name != coordinator.name and not 0 <= silence_ms <= scaled(SILENT_MS)
+        ):
             node.role = "unreachable"
         node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
         node.observer = roles.get(NodeName(name)) == "observer"

@@ -29,6 +29,7 @@ from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
 from coord.server.admin.restart_plan import ONLY_STANDBY, GroupSurvey, Obstacle
 from coord.server.admin.switchover import run_switchover
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.server.keeper")
 
@@ -110,7 +111,7 @@ class RestartRunner:
     async def _begin(self) -> None:
         operation, options, clock = self._operation, self._options, self._coordinator.cluster_clock
         if options.immediate and (options.pending or self._survey().group.data):
-            await asyncio.sleep(max(0, SETTLE_MS - clock.age_ms(operation.due_ms)) / 1000)
+            await asyncio.sleep(max(0, scaled(SETTLE_MS) - clock.age_ms(operation.due_ms)) / 1000)
         survey, now_ms = self._survey(), clock.now_ms()
         if (other := survey.group.restart) is not None:
             self._on_wait(f"restart {other.id} is running")
@@ -130,7 +131,7 @@ class RestartRunner:
             refusal = "it could not start in time" if late_ms > LATE_MS else ""
         except (Rejected, Unavailable) as error:
             steps, refusal = (), error.message
-            if late_ms < (FAULT_MS if options.immediate else LATE_MS):
+            if late_ms < (scaled(FAULT_MS) if options.immediate else LATE_MS):
                 self._on_wait(refusal)
                 return
         if refusal:
@@ -158,7 +159,7 @@ class RestartRunner:
             if not obstacle.fault:
                 self._sound_ms = now_ms
             step_ms = STEP_MS + move_allowance_ms(survey.group)
-            if now_ms - self._sound_ms > FAULT_MS or now_ms - self._step_since_ms > step_ms:
+            if now_ms - self._sound_ms > scaled(FAULT_MS) or now_ms - self._step_since_ms > step_ms:
                 raise _Stop(obstacle.why)
         except _Stop as stop:
             await self._update(restart, outcome=self._describe_stop(restart, str(stop)))

@@ -16,6 +16,7 @@ from coord.core.planning.routers import move_allowance_ms
 from coord.core.state import Session, State
 from coord.errors import Conflict, CoordError, OutcomeUnknown, rejected_at
 from coord.node.interface import Coordinator
+from coord.system.timeouts import scaled
 
 CATCH_UP_POLL_S: Final = 0.1
 COMPARISON_MS: Final = 15_000
@@ -99,7 +100,7 @@ async def run_failover(
 ) -> tuple[LogIndex, list[str]]:
     """Makes `to` the owner. Returns the transition's log index and what may be lost."""
     view = coordinator.leader_view()
-    until_ms = view.leases.now_ms + min(COMPARISON_MS, timeout_ms // 2)
+    until_ms = view.leases.now_ms + min(scaled(COMPARISON_MS), timeout_ms // 2)
     while requests.may_yet_object(view, group, to) and view.leases.now_ms < until_ms:
         await asyncio.sleep(CATCH_UP_POLL_S)
         view = coordinator.leader_view()

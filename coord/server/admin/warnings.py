@@ -22,6 +22,7 @@ from coord.node.disk_warnings import disk_warnings
 from coord.server.admin.diagnostics import diagnostic_warnings
 from coord.server.admin.drills import recorded_drills
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 from coord.wire.api import duration_from_proto
 from coord.wire.certificates import client_warnings, node_warnings
 
@@ -136,7 +137,7 @@ def _lock_warnings(state: State, group: Group, proposal: str) -> Warnings:
 def router_warnings(reports: Mapping[str, RouterReport]) -> Warnings:
     """Only a repeated report of holding counts: a single one may be from the end of a move."""
     for id, report in reports.items():
-        if report.holding_since and report.heard_ms - report.holding_since[1] >= HOLDING_MS:
+        if report.holding_since and report.heard_ms - report.holding_since[1] >= scaled(HOLDING_MS):
             summary = f"router {id} holds callers although a member serves"
             yield RouterCode.ROUTER_HOLDING(summary, "; see the router's log", router=id)
     for id, report in reports.items():

@@ -22,6 +22,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.state import Session
 from coord.net.addresses import validate_address
 from coord.node.interface import Coordinator
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.server.prober")
 
@@ -60,7 +61,7 @@ class Prober:
                     self.start_due_probes()
                 except Exception:
                     log.exception("could not start the address probes")
-                await asyncio.sleep(POLL_INTERVAL_S)
+                await asyncio.sleep(scaled(POLL_INTERVAL_S))
         finally:
             unsubscribe()
             for task in self._running.values():

@@ -8,6 +8,7 @@ from coord.api.v1 import types_pb2
 from coord.core.events import Event
 from coord.node.interface import Coordinator, Header
 from coord.server.node_list import build_node_list
+from coord.system.timeouts import scaled
 
 REFRESH_S: Final = 0.5
 """The node list is polled, because snapshots and nodes' reports change it without an event."""
@@ -30,7 +31,7 @@ class Headers:
         try:
             while True:
                 self._refresh_node_list()
-                await asyncio.sleep(REFRESH_S)
+                await asyncio.sleep(scaled(REFRESH_S))
         finally:
             unsubscribe()
 

@@ -13,6 +13,7 @@ from coord.net.addresses import join_address, split_address
 from coord.net.grpc_events import prompt_events
 from coord.net.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
+from coord.system.timeouts import scaled
 
 # In quotes: this class takes parameters in its type stubs only.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -89,6 +90,7 @@ def create_server(
     """Returns the server, not started, and its port. Raises ConfigError if it cannot bind."""
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_not_a_disconnect)
     options = {**OPTIONS, "grpc.max_allowed_incoming_connections": connections_max}
+    options |= {key: scaled(value) for key, value in OPTIONS.items() if key.endswith("timeout_ms")}
     with prompt_events():
         server = grpc.aio.server(options=list(options.items()))
     for name, methods in services.items():

@@ -11,10 +11,10 @@ import grpc
 import pytest
 from grpc_health.v1 import health, health_pb2_grpc
 
-from coord.agent import timeouts
 from coord.agent.health.checks import Checks
 from coord.agent.process import procfs
 from coord.agent.settings import About, Check, CheckKind
+from coord.system import timeouts
 from coord.system.process import process_stat
 from tests.support.agent.group import MEDIUM
 from tests.support.cluster.coordctl import invoke_coordctl

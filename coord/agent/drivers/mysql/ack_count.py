@@ -11,6 +11,7 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.promotable import STALL_MS
 from coord.agent.drivers.mysql.state import ServerState
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 VARIABLE: Final = "rpl_semi_sync_source_wait_for_replica_count"
 
@@ -45,10 +46,12 @@ class AckCount:
             connected = standby.replica.connected and standby.replica.source == self._address
             if connected and standby.history.contains(self._earlier):
                 self._current_ms[name] = now
-        self._current_ms = {n: at for n, at in self._current_ms.items() if now - at <= STALL_MS}
+        self._current_ms = {
+            n: at for n, at in self._current_ms.items() if now - at <= scaled(STALL_MS)
+        }
         self._current_ms.pop(leaving, None)
         if not primary.waiting or primary.acknowledged != self._acknowledged[0]:
             self._acknowledged = (primary.acknowledged, now)
-        if now - self._acknowledged[1] >= 2 * STALL_MS:  # Acknowledgements are being lost.
+        if now - self._acknowledged[1] >= 2 * scaled(STALL_MS):  # Acknowledgements are being lost.
             self._current_ms = {}
         self._earlier = primary.history or primary.applied

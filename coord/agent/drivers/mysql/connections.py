@@ -15,9 +15,9 @@ from pymysql.cursors import DictCursor
 from coord.agent.drivers.client_sessions import AGENT_NAME
 from coord.agent.drivers.mysql.settings import ServerSettings
 from coord.agent.drivers.passwords import Passwords
-from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
+from coord.system.timeouts import scaled
 
 CONNECT_TIMEOUT_S: Final = 3
 QUERY_TIMEOUT_S: Final = 90

@@ -19,6 +19,7 @@ from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
 from coord.interfaces import Clock
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -139,4 +140,4 @@ async def repeat(cycle: Callable[[], Awaitable[None]], interval_s: Callable[[], 
             log.log(logging.WARNING if count == 2 else logging.DEBUG, "monitoring: %s", last)
         except Exception:
             log.exception("unexpected error while monitoring the server")
-        await asyncio.sleep(interval_s())
+        await asyncio.sleep(scaled(interval_s()))

@@ -14,6 +14,7 @@ from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import Clock
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -182,7 +183,7 @@ class ReplicationControl(ABC):
         last, moved_ms = None, self._clock.node_ms()
         while not ((state := await self.read()).history or state.applied).contains(target):
             replica, now = state.replica, self._clock.node_ms()
-            if replica is None or not replica.running or now - moved_ms > NO_SOURCE_MS:
+            if replica is None or not replica.running or now - moved_ms > scaled(NO_SOURCE_MS):
                 cause = replica and (replica.apply_error or replica.receive_error)
                 raise Unavailable(
                     f"cannot replicate from {endpoint}: {cause or 'it sends nothing'}"

@@ -8,7 +8,7 @@ from typing import Final
 
 from coord.agent.drivers.mysql.connections import error_number, rejected
 from coord.agent.drivers.mysql.server import Server
-from coord.agent.timeouts import HUNG_S
+from coord.agent.settings import HUNG_S
 from coord.errors import Unavailable
 
 CONNECTION_LIMITS: Final = (1040, 1203, 1226)

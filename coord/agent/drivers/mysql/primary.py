@@ -34,6 +34,7 @@ from coord.agent.drivers.settings import (
 from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError, Unavailable
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -232,7 +233,7 @@ class PrimaryMonitor:
             for name, address in self._peers.items()
         }
         if probes:
-            await asyncio.wait(probes.values(), timeout=PROBE_S)
+            await asyncio.wait(probes.values(), timeout=scaled(PROBE_S))
         return {n: probes.pop(n).result() if probes[n].done() else None for n in self._peers}
 
     async def _change_list(self, listed: tuple[str, ...]) -> None:

@@ -16,6 +16,7 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 STALL_MS: Final = 1000
 """With `on`, how long commits wait without any acknowledgement."""
@@ -70,11 +71,13 @@ class Promotable:
             seen = {
                 name: at
                 for name, at in seen.items()
-                if now - at <= ABSENT_MS[self._synchronous_mode]
+                if now - at <= scaled(ABSENT_MS[self._synchronous_mode])
             }
         if ack_count > 1 or not primary.waiting or primary.acknowledged != self._acknowledged[0]:
             self._acknowledged = (primary.acknowledged, now)
-        if self._synchronous_mode == SynchronousMode.ON and now - self._acknowledged[1] >= STALL_MS:
+        if self._synchronous_mode == SynchronousMode.ON and now - self._acknowledged[1] >= scaled(
+            STALL_MS
+        ):
             seen = {}
         self._seen_ms, self._earlier = seen, primary.applied
         return self.listed

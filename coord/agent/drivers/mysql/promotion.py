@@ -12,8 +12,8 @@ from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, ReplicationControl
 from coord.agent.drivers.mysql.state import LOCK_WAIT
 from coord.agent.drivers.stalls import PROMOTION_STALL_MS
-from coord.agent.timeouts import scaled
 from coord.errors import StorageError, Unavailable
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

@@ -27,6 +27,7 @@ from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -75,7 +76,7 @@ class StandbyMonitor:
         """Held while replication is started or stopped, from the read that the change rests on."""
 
     async def run(self) -> None:
-        self._joining_until = self._context.now() + JOIN_MS
+        self._joining_until = self._context.now() + scaled(JOIN_MS)
         await asyncio.gather(
             repeat(self._cycle, lambda: JOIN_CYCLE_S if self._joining() else CYCLE_S),
             repeat(self._check_last_primary, lambda: CYCLE_S),
@@ -275,7 +276,7 @@ class StandbyMonitor:
 
     def _is_answered(self) -> bool:
         at_ms = self._answered_ms
-        return at_ms is not None and self._context.now() - at_ms < UNANSWERED_MS
+        return at_ms is not None and self._context.now() - at_ms < scaled(UNANSWERED_MS)
 
     async def _read(self) -> ServerState:
         """After a restart, apply the relay log: a successor can fetch only what is applied. That
@@ -400,7 +401,7 @@ class StandbyMonitor:
 
     def _started(self, source: Source) -> None:
         if not self.following.is_set():
-            self._joining_until = self._context.now() + JOIN_MS
+            self._joining_until = self._context.now() + scaled(JOIN_MS)
         self._term, self._retried, self._retry_at = source.term, False, NodeMs(0)
         self._relay_log_error, self.credentials_changed = "", False
         self._context.server.mark(Flag.BEHIND)

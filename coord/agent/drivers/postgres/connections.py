@@ -18,9 +18,9 @@ from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.login import LoginError, log_in
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.timeouts import scaled
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

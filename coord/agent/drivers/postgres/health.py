@@ -9,11 +9,12 @@ from typing import Final
 from coord.agent.drivers.postgres.connections import rejected, sqlstate, tls_failed
 from coord.agent.drivers.postgres.server import Server, postmaster_pid
 from coord.agent.drivers.postgres.session import SqlSession
-from coord.agent.timeouts import HUNG_S, scaled
+from coord.agent.settings import HUNG_S
 from coord.core.warnings import ReplicationCode, StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
 from coord.system.process import process_stat
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

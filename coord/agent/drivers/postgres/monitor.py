@@ -12,11 +12,10 @@ from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.settings import Identity
-from coord.agent.timeouts import paced, scaled
 from coord.core.replication import Replication
 from coord.errors import CoordError
 from coord.interfaces import Clock
-from coord.system.clock import monotonic_s
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -72,7 +71,7 @@ class Monitor:
 async def _run(name: str, job: Callable[[], Awaitable[float | None]]) -> None:
     failures = 0
     while True:
-        delay, began_s = None, monotonic_s()
+        delay = None
         try:
             async with asyncio.timeout(scaled(CYCLE_TIMEOUT_S)):
                 delay = await job()
@@ -83,4 +82,4 @@ async def _run(name: str, job: Callable[[], Awaitable[float | None]]) -> None:
             log.log(level, "cannot %s: %s", name, str(error) or "timed out")
         except Exception:
             log.exception("unexpected exception while trying to %s", name)
-        await asyncio.sleep(paced(delay or CYCLE_S, monotonic_s() - began_s))
+        await asyncio.sleep(scaled(delay or CYCLE_S))

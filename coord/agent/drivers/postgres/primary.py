@@ -39,6 +39,7 @@ from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.core.warnings import Code, ReplicationCode, StatusWarning
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -223,7 +224,7 @@ class PrimaryMonitor(Monitor):
         )
         self._report(state := await read_state(self._session))
         self._report_commits([name for name, *_ in await self._session.query(STANDBYS)])
-        self._fast_until_ms = self._context.clock.node_ms() + FAST_MS
+        self._fast_until_ms = self._context.clock.node_ms() + scaled(FAST_MS)
         self._repeat("manage synchronous standbys", self._cycle)
         self._repeat("maintain replication slots", self._maintain_slots)
         self._repeat("maintain the agents' roles", self._maintain_roles)

@@ -18,8 +18,8 @@ from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.standby import StandbyMonitor
 from coord.agent.drivers.postgres.state import CONFLICTS, ServerState, read_state
 from coord.agent.drivers.stalls import PROMOTION_STALL_MS
-from coord.agent.timeouts import scaled
 from coord.errors import CoordError, Unavailable
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -111,6 +111,6 @@ async def await_promotion(context: Context, session: SqlSession) -> None:
 async def _limit_stall(context: Context, stalled_ms: int, wait_event: str | None) -> None:
     if stalled_ms < scaled(PROMOTION_STALL_MS):
         return
-    if stalled_ms >= STALLED_MS or await context.group_record.leaves_to_successor():
+    if stalled_ms >= scaled(STALLED_MS) or await context.group_record.leaves_to_successor():
         cause = "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
         raise Unavailable(f"the promotion made no progress for {stalled_ms // 1000} s; {cause}")

@@ -24,6 +24,7 @@ from coord.agent.drivers.postgres.sync_standbys import (
 )
 from coord.agent.drivers.settings import SynchronousMode
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 
 @dataclass
@@ -83,7 +84,7 @@ class QuorumStandbys(SyncStandbys):
         self._bypassed &= listed
         if self._bypassed:
             return self._record((), 0)
-        goal = {one for one, at_ms in self._seen_ms.items() if now - at_ms <= RECONNECT_MS}
+        goal = {one for one, at_ms in self._seen_ms.items() if now - at_ms <= scaled(RECONNECT_MS)}
         count = min(self.count, len(goal))
         if (frozen and listed) or (not goal and self.synchronous_mode == SynchronousMode.STRICT):
             goal, count = listed, self._holders
@@ -96,7 +97,7 @@ class QuorumStandbys(SyncStandbys):
             return wanted
         if self._applied_ms is None or not self.senders <= goal:
             self._applied_ms, self._target = now, None
-        elif self._target is None and now - self._applied_ms >= SETTLE_MS:
+        elif self._target is None and now - self._applied_ms >= scaled(SETTLE_MS):
             self._target = position
         if self._target is None or (final := self._record(goal, count)) == recorded:
             return None

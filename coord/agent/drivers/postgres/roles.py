@@ -11,8 +11,8 @@ from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.server import Server
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.timeouts import scaled
 from coord.errors import Unavailable
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

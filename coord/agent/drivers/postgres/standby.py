@@ -19,10 +19,10 @@ from coord.agent.drivers.postgres.state import CONFLICTS, ServerState, read_fina
 from coord.agent.drivers.postgres.timeline import restores
 from coord.agent.drivers.replay_lag import ReplayLag
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.timeouts import scaled
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
@@ -161,7 +161,7 @@ class StandbyMonitor(Monitor):
         now = self._context.clock.node_ms()
         if self._recovery.advanced() or not self._recovery.in_replay:
             self._recovered_ms = now
-        self.stalled = now - self._recovered_ms > STALLED_MS
+        self.stalled = now - self._recovered_ms > scaled(STALLED_MS)
         if self.stalled and not self._server.marked(Flag.REWIND):
             self.problem = "it accepts no connections until it gets more WAL; start another member"
         elif self.stalled and self.candidate:
@@ -197,7 +197,7 @@ class StandbyMonitor(Monitor):
         self._applied, self.progress = own.applied_lsn, own.stored_lsn
         state, detail = self._classify(own, now)
         sync, lag, target = SyncMode.UNKNOWN, None, own.stored_lsn
-        if upstream and now - upstream.at_ms <= RECENT_MS:
+        if upstream and now - upstream.at_ms <= scaled(RECENT_MS):
             sync = SyncMode.SYNC if upstream.synchronous else SyncMode.ASYNC
             target = max(upstream.state.applied_lsn, target)
             lag = target - own.applied_lsn
@@ -225,7 +225,7 @@ class StandbyMonitor(Monitor):
             return ReplicationState.STOPPED, self._mismatch or self._blocked
         if own.streaming:
             return ReplicationState.STREAMING, ""
-        if own.delayed or (self._advanced_ms and now - self._advanced_ms <= RECENT_MS):
+        if own.delayed or (self._advanced_ms and now - self._advanced_ms <= scaled(RECENT_MS)):
             return ReplicationState.CATCHING_UP, ""
         if self._objection:
             return ReplicationState.DISCONNECTED, self._objection
@@ -238,7 +238,7 @@ class StandbyMonitor(Monitor):
         known, and releases the WAL that this server retains for other members."""
         context, failsafe = self._context, self._context.group_record.failsafe
         now, primary = context.clock.node_ms(), failsafe.primary
-        answered = self._answered_ms is not None and now - self._answered_ms < UNANSWERED_MS
+        answered = self._answered_ms is not None and now - self._answered_ms < scaled(UNANSWERED_MS)
         other = primary is not None and primary.member != context.identity.id
         if primary is None or not other or not failsafe.enabled or answered or self.candidate:
             self._last_primary.close()
@@ -391,7 +391,7 @@ class StandbyMonitor(Monitor):
         now = context.clock.node_ms()
         if now < self._slots_due_ms:
             return
-        self._slots_due_ms = now + SLOTS_CYCLE_MS
+        self._slots_due_ms = now + scaled(SLOTS_CYCLE_MS)
         members = await context.other_members()
         local = await slots.maintain_member_slots(self.session, members, standby=True)
         remote = await slots.read_slots(self._remote)

@@ -25,6 +25,7 @@ from coord.agent.drivers.postgres.start_rules import Fact
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
 from coord.agent.drivers.postgres.timeline import ControlFile, restores
 from coord.errors import CoordError, Unavailable
+from coord.system.timeouts import scaled
 
 POLL_S: Final = 0.1
 OFFLINE_S: Final = 2.0
@@ -181,7 +182,7 @@ class StartFacts:
                         self.source_problem = error.message
                     if not wait:
                         break
-                    await asyncio.sleep(POLL_S)
+                    await asyncio.sleep(scaled(POLL_S))
         return False
 
     def _has_diverged(self) -> bool:

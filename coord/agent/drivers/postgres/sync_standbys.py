@@ -18,6 +18,7 @@ from typing import Final, TypeAlias
 from coord.agent.drivers.postgres.sync_choice import SyncChoice
 from coord.agent.drivers.settings import SynchronousMode
 from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
 
 RECONNECT_MS: Final = 1000
 """How long a standby may be disconnected, for example to follow a new primary."""
@@ -172,7 +173,7 @@ class SyncStandbys:
         if self._bypassed or not self.promotable:
             return SetPromotable((self.me, *(one for one in others if one not in self._bypassed)))
         present = tuple(
-            one for one in others if now - self._seen_ms.get(one, NodeMs(0)) <= RECONNECT_MS
+            one for one in others if now - self._seen_ms.get(one, NodeMs(0)) <= scaled(RECONNECT_MS)
         )
         if present != others and (present or self.synchronous_mode == SynchronousMode.ON):
             return SetPromotable((self.me, *present))
@@ -196,10 +197,16 @@ class SyncStandbys:
             one: last[one] if one in last and last[one][0] == at < position else (at, now)
             for one, at in streaming.items()
         }
-        return {one: at for one, (at, since) in self._advanced.items() if now - since <= STALLED_MS}
+        return {
+            one: at
+            for one, (at, since) in self._advanced.items()
+            if now - since <= scaled(STALLED_MS)
+        }
 
     def _next_asynchronous(self, now: NodeMs) -> Step | None:
-        recent = (one for one, at_ms in self._seen_ms.items() if now - at_ms <= LEFT_BEHIND_MS)
+        recent = (
+            one for one, at_ms in self._seen_ms.items() if now - at_ms <= scaled(LEFT_BEHIND_MS)
+        )
         promotable = (self.me, *sorted(recent))
         if set(promotable) != set(self.promotable):
             return SetPromotable(promotable)
@@ -213,7 +220,7 @@ class SyncStandbys:
             if one in self.promotable:
                 continue
             since_ms, target = self._targets.get(one, (now, -1))
-            if target < 0 and now - since_ms >= SETTLE_MS:
+            if target < 0 and now - since_ms >= scaled(SETTLE_MS):
                 target = position
             self._targets[one] = (since_ms, target)
             if 0 <= target <= streaming[one]:

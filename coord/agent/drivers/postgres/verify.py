@@ -14,9 +14,9 @@ from psycopg.conninfo import conninfo_to_dict
 from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.timeouts import scaled
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

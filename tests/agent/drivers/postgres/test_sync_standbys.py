@@ -69,6 +69,17 @@ def test_a_lost_standby_stops_being_promotable_before_commits_continue_without_i
     assert primary.steps == [SetPromotable(("a", "c")), WaitFor(("c",))]
 
 
+def test_a_standby_on_slow_hosts_has_longer_to_come_back(monkeypatch) -> None:
+    primary = FakePrimary().settled()
+    monkeypatch.setattr("coord.system.timeouts._factor", 4.0)
+    primary.now += 4 * RECONNECT_MS
+    primary.observe(20, c=20)
+    assert "b" in primary.sync.promotable
+    primary.now += 1
+    primary.observe(20, c=20)
+    assert "b" not in primary.sync.promotable
+
+
 def test_a_connected_standby_that_makes_no_progress_counts_as_lost() -> None:
     primary = FakePrimary().settled()
     primary.now += 60_000

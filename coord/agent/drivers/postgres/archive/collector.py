@@ -13,8 +13,8 @@ from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.state import read_identifier
 from coord.agent.drivers.storage import files
-from coord.agent.timeouts import scaled
 from coord.errors import CoordError
+from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 

@@ -1,0 +1,61 @@
+"""What the timeout factor of slow hosts changes within a process."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from coord.agent.drivers.mysql.context import repeat
+from coord.agent.drivers.postgres import monitor
+from coord.client.transport import pool
+from coord.client.transport.channel import OPTIONS
+from coord.node.apply_monitor import BEHIND_CHECKS, CHECK_MS, ApplyMonitor, PeerProgress
+from coord.system import SystemClock, SystemRandomSource, timeouts
+
+
+@pytest.mark.parametrize("factor", [1.0, 4.0])
+async def test_databases_are_checked_less_often(monkeypatch, factor):
+    pauses_s = []
+
+    async def job():
+        pass
+
+    async def sleep(seconds):
+        pauses_s.append(seconds)
+        raise asyncio.CancelledError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(timeouts, "_factor", factor)
+        patch.setattr(asyncio, "sleep", sleep)
+        for loop in (monitor._run("check", job), repeat(job, lambda: monitor.CYCLE_S)):
+            with suppress(asyncio.CancelledError):
+                await loop
+    assert pauses_s == [factor * monitor.CYCLE_S] * 2
+
+
+async def test_a_channel_is_replaced_once_by_one_with_rarer_and_more_patient_pings(monkeypatch):
+    opened, open_channel = [], pool.open_channel
+
+    def record(endpoint, credentials, options):
+        opened.append((options["grpc.keepalive_time_ms"], options["grpc.http2.ping_timeout_ms"]))
+        return open_channel(endpoint, credentials, options)
+
+    monkeypatch.setattr(pool, "open_channel", record)
+    endpoint, rng = "127.0.0.1:1", SystemRandomSource()
+    channels = pool.ChannelPool(
+        [endpoint], tls=None, token=None, clock=SystemClock(), rng=rng, options=OPTIONS
+    )
+    for factor in (1.0, 1.0, 4.0, 4.0):
+        monkeypatch.setattr(timeouts, "_factor", factor)
+        channels.channel(endpoint)
+    await channels.close()
+    assert opened == [(300, 1000), (4000, 4000)]
+
+
+def test_a_node_still_notices_that_it_is_behind(monkeypatch):
+    monkeypatch.setattr(timeouts, "_factor", 4.0)
+    node, late_peer = ApplyMonitor(), PeerProgress(9, 30 * CHECK_MS, votes=True)
+    for _ in range(BEHIND_CHECKS + 1):
+        assert not node.behind
+        node.check(0, [late_peer], peers_needed=1, sync_ms=0)
+    assert node.behind
