@@ -56,10 +56,9 @@ class Reports:
             return not listed.logins.known
         # A new leader has only had a heartbeat without diagnostics.
         unheard = listed.HasField("replication") and not listed.settings
-        new = member not in self.rules and monotonic_s() < self._missing_since[member] + scaled(
-            GAP_S
-        )
-        return unheard and new
+        if not unheard or member in self.rules:
+            return False
+        return monotonic_s() < self._missing_since[member] + scaled(GAP_S)
 
     async def refresh(self, nodes: Nodes, timeout_s: float | None) -> None:
         """The call to the nodes has a time limit of its own, and goes on after this one."""
