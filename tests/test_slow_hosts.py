@@ -52,9 +52,8 @@ async def test_a_channel_is_replaced_once_by_one_with_rarer_and_more_patient_pin
     assert opened == [(300, 1000), (4000, 4000)]
 
 
-def test_a_node_still_notices_that_it_is_behind(monkeypatch):
-    monkeypatch.setattr(timeouts, "_factor", 4.0)
-    node, late_peer = ApplyMonitor(), PeerProgress(9, 30 * CHECK_MS, votes=True)
+def test_a_node_still_notices_that_it_is_behind():
+    node, late_peer = ApplyMonitor(4 * CHECK_MS), PeerProgress(9, 30 * CHECK_MS, votes=True)
     for _ in range(BEHIND_CHECKS + 1):
         assert not node.behind
         node.check(0, [late_peer], peers_needed=1, sync_ms=0)

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from coord.errors import Unavailable
-from coord.system.timeouts import scaled
 
 CHECK_MS: Final = 100
 LATE_CHECKS: Final = 2
@@ -34,7 +33,8 @@ class PeerProgress(NamedTuple):
 
 
 class ApplyMonitor:
-    def __init__(self) -> None:
+    def __init__(self, check_ms: int = CHECK_MS) -> None:
+        self.check_ms = check_ms
         self.behind = False
         """Another node has applied entries that this one has been lacking for a second, and this
         one applies none. The node that is furthest ahead is never behind, so a client that leaves
@@ -54,20 +54,19 @@ class ApplyMonitor:
     def check(
         self, applied: int, peers: Sequence[PeerProgress], *, peers_needed: int, sync_ms: float
     ) -> None:
-        """Call this every CHECK_MS, scaled. `peers_needed`: the other voters that a majority takes.
+        """Call this every `check_ms`. `peers_needed`: the other voters that a majority takes.
         `sync_ms`: the last disk sync. A node that is slow but steady must keep its clients, which
         may reach no other."""
         if applied != self.applied:
             self.applied, self._idle_checks, self._behind_checks = applied, 0, 0
         else:
             self._idle_checks += 1
-        check_ms = scaled(CHECK_MS)
-        recent = [peer for peer in peers if peer.age_ms < ISOLATED_CHECKS * check_ms]
+        recent = [peer for peer in peers if peer.age_ms < ISOLATED_CHECKS * self.check_ms]
         ahead = [peer for peer in recent if peer.applied > applied]
         self._behind_checks = self._behind_checks + 1 if ahead else 0
-        behind_ms = (self._behind_checks - 1) * check_ms
+        behind_ms = (self._behind_checks - 1) * self.check_ms
         # The last report of a leader that has failed may be ahead too, so it takes a later one.
-        self.behind = behind_ms >= BEHIND_CHECKS * check_ms + 2 * sync_ms and any(
+        self.behind = behind_ms >= BEHIND_CHECKS * self.check_ms + 2 * sync_ms and any(
             peer.age_ms < behind_ms for peer in ahead
         )
         self.isolated = (

@@ -29,7 +29,7 @@ from coord.engine.interface import (
 )
 from coord.errors import CoordError, Unavailable
 from coord.interfaces import RandomSource
-from coord.node.apply_monitor import ApplyMonitor, PeerProgress, fallen_behind
+from coord.node.apply_monitor import CHECK_MS, ApplyMonitor, PeerProgress, fallen_behind
 from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
 from coord.node.fitness import Fitness
@@ -148,7 +148,7 @@ class Coordinator:
             add_checkpoint=self._add_checkpoint,
             send_report=lambda: self._send_report(self._others),
         )
-        self.apply_monitor = ApplyMonitor()
+        self.apply_monitor = ApplyMonitor(scaled(CHECK_MS))
         self.timeout_factor = timeout_factor
         self.draining = False
         self.waiting_for: tuple[NodeName, ...] = ()

@@ -4,11 +4,10 @@ import asyncio
 import logging
 
 from coord.errors import Unavailable
-from coord.node.apply_monitor import CHECK_MS, fallen_behind
+from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.server.member.service import MemberService
 from coord.server.rpc.interceptor import Interceptor
-from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.server.members")
 
@@ -25,7 +24,7 @@ async def report_stalls(
     monitor = coordinator.apply_monitor
     was_behind = was_isolated = False
     while True:
-        await asyncio.sleep(scaled(CHECK_MS) / 1000)
+        await asyncio.sleep(monitor.check_ms / 1000)
         coordinator.check_progress()
         if monitor.behind and not was_behind:
             log.warning("this node does not keep up with the others, and sends its clients to them")
@@ -33,7 +32,7 @@ async def report_stalls(
         elif monitor.isolated and not was_isolated:
             why = f"node {coordinator.name} hears from no majority: try another node"
             interceptor.end_sessions(Unavailable(why), members.idle_streams())
-        elif monitor.idle and coordinator.status().sync_running_ms < scaled(CHECK_MS):
+        elif monitor.idle and coordinator.status().sync_running_ms < monitor.check_ms:
             # Members should not be patient with a node that waits for its own disk.
             members.report_waiting()
         was_behind, was_isolated = monitor.behind, monitor.isolated
