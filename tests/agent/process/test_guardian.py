@@ -219,24 +219,17 @@ async def test_a_program_keeps_running_for_the_next_agent_if_there_is_handoff_st
 
 
 async def test_without_an_agent_the_program_gets_the_stop_signal_before_the_kill_deadline(
-    tmp_path: Path, is_alive: Any
+    tmp_path: Path,
 ) -> None:
-    marker = tmp_path / "note"
-    ignores_term = f"trap 'echo stopping > {marker}' TERM; while :; do sleep 0.01; done"
+    marker = tmp_path / "marker"
+    command = (sys.executable, "-ISc", SLOW_TO_STOP, str(marker))
     async with guarded(tmp_path) as (processes, _):
-        clock = SystemClock()
-        program = processes.run(
-            ("sh", "-c", ignores_term), {}, main=True, stop=(signal.SIGTERM, 60_000)
-        )
-        pid = await program.pid
-        processes.set_kill_deadline(clock.member_ms() + 1500, 5000, 750)
-        processes.set_handoff({"term": 7})
-        ends_ms = clock.member_ms() + 1500
-        processes.close()
+        processes.run(command, {}, main=True, stop=(signal.SIGTERM, 60_000))
         await eventually(marker.exists)
-        assert clock.member_ms() < ends_ms
-        assert is_alive(pid)
-        await eventually(lambda: not is_alive(pid))
+        processes.set_kill_deadline(SystemClock().member_ms() + 60_000, 5000, 59_500)
+        processes.set_handoff({"term": 7})
+        processes.close()
+        assert await eventually(marker.read_text) == "stopped after 1 signal"
 
 
 async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):

@@ -44,6 +44,19 @@ def test_the_deadline_is_enforced_after_a_failed_fork(host, jobs, now):
     host.signal_group.assert_called_with(PID, signal.SIGKILL)
 
 
+def test_without_an_agent_the_stop_signal_comes_at_the_grace_period_and_then_the_kill(host, jobs):
+    jobs.handle(KillDeadline((DEADLINE_NS, DEADLINE_NS), grace_ms=400).to_message())
+    jobs.handle({"bequest": {"term": 7}})
+    jobs.disconnect()
+    first_ms = {}
+    for now_ms in range(0, 1100, 10):
+        host.now.return_value = (now_ms * NS_PER_MS,) * 2
+        jobs.step()
+        for call in host.signal_group.call_args_list:
+            first_ms.setdefault(call.args[1], now_ms)
+    assert first_ms == {signal.SIGTERM: 600, signal.SIGCONT: 600, signal.SIGKILL: 1000}
+
+
 def test_a_program_has_not_ended_while_its_descendants_are_unknown(host, jobs):
     host.reap.return_value, host.orphans.return_value = {PID: "exit code 0"}, None
     jobs.step()
