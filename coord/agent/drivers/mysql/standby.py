@@ -359,7 +359,10 @@ class StandbyMonitor:
         # A primary that commits alone is not strict, and lists a standby only once it is connected.
         expected = self._listed or (source.state.writable and not source.state.semisync)
         if acks and settings.synchronous_mode == SynchronousMode.STRICT and not expected:
-            self._waiting = "the primary has not listed it yet; can its agent reach this server?"
+            self._waiting = (
+                "the primary has not listed it yet; can its agent reach this server, "
+                'and does it have synchronous = "strict" too?'
+            )
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
                 self._term = 0
