@@ -205,6 +205,7 @@ class ManagedMember:
             problem=problem,
             withdrawn=self._restarts.withdrawn,
             replication=self._poller.replication(),
+            quorum_commit=self._database is not None and self._database.quorum_commit,
         )
 
     def status(self) -> dict[str, object]:

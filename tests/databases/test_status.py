@@ -147,3 +147,12 @@ def test_a_primary_serves_reads_during_an_outage_even_after_a_reboot(cluster):
     b.start()
     assert cluster.primary().count() == 3
     assert "restart 1 of" not in a.log()
+
+
+@pytest.mark.any_version
+@pytest.mark.databases(matrix=["postgres"])
+def test_the_standby_of_a_quorum_passes_the_check_for_it(cluster):
+    cluster.settings["synchronous_quorum"] = 1
+    _, b = bootstrap(cluster)
+    wait_for(lambda: passes(b, "/quorum"), "/quorum", 30)
+    assert not passes(b, "/sync")

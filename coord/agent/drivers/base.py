@@ -123,6 +123,8 @@ class DatabaseDriver(Driver):
     """The member's lease state. Set by the agent."""
     leaving: LeavingStandby | None = None
     """Set by a driver whose commits can wait for standbys."""
+    quorum_commit: bool = False
+    """Commits wait for some of the synchronous standbys, whichever answer first."""
     _overdue: frozenset[tuple[int, str]] = frozenset()
     """The transactions that outlasted the last `prepare_move`."""
 

@@ -24,6 +24,7 @@ class MemberCondition:
     """It is a standby that a rolling restart has taken out of service."""
     replication: Replication | None = None
     """None: the program is not a database."""
+    quorum_commit: bool = False
 
     @property
     def unfit(self) -> str:

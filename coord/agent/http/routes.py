@@ -19,7 +19,8 @@ def passes(path: str, query: Mapping[str, str], condition: MemberCondition) -> b
     status, primary = condition.replication, condition.serving
     matches = _matches(query, condition)
     replica = condition.replica and matches
-    sync = status is not None and status.sync == SyncMode.SYNC
+    confirms = replica and status is not None and status.sync == SyncMode.SYNC
+    sync, quorum = confirms and not condition.quorum_commit, confirms and condition.quorum_commit
     match path.strip("/"):
         case "" | "primary" | "master" | "read-write":
             return primary
@@ -30,15 +31,17 @@ def passes(path: str, query: Mapping[str, str], condition: MemberCondition) -> b
         case "read-only":
             return primary or replica or (condition.readable_offline and matches)
         case "sync" | "synchronous":
-            return replica and sync
+            return sync
         case "async" | "asynchronous":
-            return replica and not sync
+            return replica and not confirms
         case "read-only-sync" | "read-only-synchronous":
-            return primary or (replica and sync)
+            return primary or sync
         case "read-only-quorum":
-            return primary
-        case "quorum" | "standby-leader" | "standby_leader":
-            return False  # A quorum's standbys pass /sync, and there are no standby clusters.
+            return primary or quorum
+        case "quorum":
+            return quorum
+        case "standby-leader" | "standby_leader":
+            return False  # There are no standby clusters.
         case "health":
             return condition.running
         case "liveness" | "patroni":

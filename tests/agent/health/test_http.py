@@ -27,7 +27,8 @@ from tools.polling import eventually
 HAPROXY = Path(__file__).parents[3] / "deploy/haproxy/agents.cfg"
 WRITES = {"", "primary", "master", "read-write", "leader"}
 READS = {"read-only", "health", "readiness"}
-PATHS = WRITES | READS | {"replica", "sync", "async", "read-only-sync", "standby-leader"}
+QUORUM = {"quorum", "read-only-quorum"}
+PATHS = WRITES | READS | QUORUM | {"replica", "sync", "async", "read-only-sync", "standby-leader"}
 NAME_SERVER = """
 import contextlib, os, socket, sys
 server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
@@ -50,12 +51,14 @@ def standby(state=State.STREAMING, **fields):
         (MemberCondition(), set()),
         (
             MemberCondition(leader=True, serving=True, running=True),
-            WRITES | READS | {"read-only-sync"},
+            WRITES | READS | {"read-only-sync", "read-only-quorum"},
         ),
         (MemberCondition(leader=True, running=True), {"leader", "health"}),
         (MemberCondition(running=True), {"health"}),
         (standby(), READS | {"replica", "async"}),
         (standby(sync=SyncMode.SYNC), READS | {"replica", "sync", "read-only-sync"}),
+        (replace(standby(sync=SyncMode.SYNC), quorum_commit=True), READS | QUORUM | {"replica"}),
+        (replace(standby(), quorum_commit=True), READS | {"replica", "async"}),
         (standby(lag=2 << 20), {"replica", "async", "read-only", "health"}),
         (standby(State.STOPPED), {"health"}),
         (standby(State.PRIMARY), {"health"}),

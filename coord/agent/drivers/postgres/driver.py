@@ -86,6 +86,7 @@ class PostgresDriver(DatabaseDriver):
         self._group_record = GroupRecord(identity, clock, self.session)
         self.leaving = self._group_record.leaving
         self.leaving.needs_standby = settings.synchronous_mode == SynchronousMode.STRICT
+        self.quorum_commit = bool(settings.synchronous_quorum)
         self._lineage = LineageTracker(
             identity, self._group_record, clock, settings, Acks.ALL, self._read_peer
         )
