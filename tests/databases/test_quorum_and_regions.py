@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from coord.agent.drivers.flags import Flag
-from tools.harness.databases import wait_for
+from tools.harness.databases import Host, kill_trees, wait_for
 from tools.harness.servers import GROUP
 from tools.harness.slow_standby import slowed
 
@@ -46,6 +46,33 @@ def test_a_successor_fetches_what_only_another_standby_has_confirmed(make_cluste
     assert c.count() == 4
     assert "fetching missing WAL" in c.log()
     c.insert()
+
+
+@pytest.mark.any_version
+@pytest.mark.databases(matrix=["postgres"])
+@pytest.mark.parametrize("both_copies_lost", [False, True])
+def test_a_quorum_of_two_with_five_members_and_five_nodes(make_cluster, both_copies_lost):
+    """Only b and c confirm the last commits, and two nodes are lost with the primary."""
+    cluster = make_cluster(synchronous="strict", nodes=5)
+    cluster.settings["synchronous_quorum"] = 2
+    cluster.hosts += [Host(cluster, "db-d"), Host(cluster, "db-e")]
+    a, b, c, d, e = cluster.hosts
+    cluster.bootstrap(*cluster.hosts)
+    wait_for(lambda: all((host.data / Flag.VERIFIED).exists() for host in cluster.hosts))
+    wait_for(lambda: "ANY 2" in a.value(NAMES) and len(cluster.promotable()) == 5)
+    with slowed(d, discard=True), slowed(e, discard=True):
+        a.insert(3)
+        lost = (a, b, c) if both_copies_lost else (a, b)
+        kill_trees(*(host.process for host in lost), *cluster.nodes[3:])
+    if both_copies_lost:
+        wait_for(lambda: "may have newer commits" in cluster.status())
+        wait_for(lambda: d.count() == e.count() == 0)
+        assert not d.writable()
+        assert not e.writable()
+        c.start()
+        b.start()
+    cluster.primary().insert()
+    wait_for(lambda: c.count() == d.count() == e.count() == 4)
 
 
 @pytest.mark.databases(matrix=["postgres"])

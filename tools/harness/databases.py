@@ -1,4 +1,4 @@
-"""One coordinator node and hosts with real database servers, for tests and campaigns.
+"""Coordinator nodes and hosts with real database servers, for tests and campaigns.
 
 with Cluster("mariadb", synchronous="strict") as cluster:
     cluster.bootstrap(cluster.a, cluster.b)
@@ -14,8 +14,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Mapping
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -108,7 +108,7 @@ class Host:
             synchronous=cluster.synchronous,
             options=[*cluster.options, *self.options],
         )
-        tables["member"]["endpoints"] = [cluster.api]
+        tables["member"]["endpoints"] = cluster.endpoints
         for name, keys in self.tables.items():
             tables[name] = tables.get(name, {}) | keys
         tables[cluster.database] |= cluster.settings | self.settings
@@ -226,7 +226,7 @@ class Host:
 
 
 class Cluster:
-    """Hosts `a`, `b` and `c`, not yet started. The node runs inside the `with` block."""
+    """Hosts `a`, `b` and `c`, not yet started. The nodes run inside the `with` block."""
 
     def __init__(
         self,
@@ -235,10 +235,12 @@ class Cluster:
         synchronous: str = "on",
         locale: str = "",
         node: bool = True,
+        nodes: int = 1,
         **group: Any,
     ) -> None:
         """`locale`: that of all processes and of the servers' messages, such as de_DE.UTF-8.
-        COORD_LOCALE overrides it. `node`: whether entering starts the node.
+        COORD_LOCALE overrides it. `node`: whether entering starts the nodes. `nodes`: their
+        number. `api` and `http` are the first one's addresses.
         `group`: keys of [[group]] in cluster.toml."""
         binaries = bin_dir(database)
         if binaries is None:
@@ -261,16 +263,22 @@ class Cluster:
         in_memory = os.path.isdir("/dev/shm") and shutil.disk_usage("/dev/shm").free > 4 << 30
         self.dir = Path(tempfile.mkdtemp(prefix="coord-db-", dir="/dev/shm" if in_memory else None))
         self.dir.chmod(0o755)
-        self._reservation, first = _reserve_ports()
-        self._ports = iter(range(first + 1, first + BLOCK))
+        self._reservations = ExitStack()
+        self._ports = self._reserved_ports()
         self._processes: list[Process] = []
-        self._node: Process | None = None
+        self.nodes: list[Process] = []
         self._starts_node = node
-        peer, self.api, self.http = (f"{LOOPBACK}:{self.free_port()}" for _ in range(3))
-        addresses = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
+        tables = [
+            {"name": f"n{number + 1}"}
+            | {key: f"{LOOPBACK}:{self.free_port()}" for key in ("peer", "api", "http")}
+            for number in range(nodes)
+        ]
+        self.endpoints = [table["api"] for table in tables]
+        self.api, self.http = tables[0]["api"], tables[0]["http"]
         (self.dir / "cluster.toml").write_text(
-            f'[cluster]\nname = "test-{first}"\n[[node]]\n{toml_keys(addresses)}'
-            '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
+            f'[cluster]\nname = "test-{self.api.partition(":")[2]}"\n'
+            + "".join(f"[[node]]\n{toml_keys(table)}" for table in tables)
+            + '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
             + toml_keys({"name": GROUP, "lease": "6s", "by_progress": True, **group})
         )
         self.hosts = [Host(self, f"db-{letter}") for letter in "abc"]
@@ -283,8 +291,14 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         kill_trees(*self._processes)
-        self._reservation.close()
+        self._reservations.close()
         shutil.rmtree(self.dir, ignore_errors=True)
+
+    def _reserved_ports(self) -> Iterator[int]:
+        while True:
+            reservation, first = _reserve_ports()
+            self._reservations.enter_context(reservation)
+            yield from range(first + 1, first + BLOCK)
 
     def free_port(self) -> int:
         return next(self._ports)
@@ -350,11 +364,12 @@ class Cluster:
         return " ".join(text for text, one in found if one["code"] == code)
 
     def start_coordinator(self) -> None:
-        arguments = ("--config", "cluster.toml", "--node", "n1")
-        self._node = self.spawn("node", sys.executable, "-m", "coord.daemon.main", *arguments)
+        command = (sys.executable, "-m", "coord.daemon.main", "--config", "cluster.toml")
+        numbers = range(1, len(self.endpoints) + 1)
+        self.nodes = [self.spawn("node", *command, "--node", f"n{number}") for number in numbers]
 
     def stop_coordinator(self) -> None:
-        kill_trees(self._node)
+        kill_trees(*self.nodes)
 
     def crash(self, *hosts: Host) -> None:
         """Crash these hosts, or all of them, at the same moment."""
