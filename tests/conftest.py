@@ -18,17 +18,18 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
-from tests.support import crashes, scheduling  # noqa: E402
+from tests.support import crashes, forking, scheduling  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
 FAST = "not slow and not needs and not databases"
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
-FORKED_NODES = {"agent", "cluster", "databases", "examples", "router"}
-"""Folders that start many nodes, and neither test nor measure how a node's process starts."""
+NOT_FORKED = ("test_", "cli/", "daemon/", "agent/process/", "agent/test_parent.py")
+"""Paths that test how the programs start and which processes they have. See support/forking.py."""
 
 
 def pytest_addoption(parser):
     parser.addoption("--fast", action="store_true", help=f"select only tests that are {FAST}")
+    parser.addoption("--no-fork", action="store_true", help="execute every program of coord anew")
     parser.addoption(
         "--needs",
         action="append",
@@ -76,12 +77,11 @@ def pytest_collection_finish():
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _forked_nodes(request):
+def _forked_programs(request):
+    path = request.path.relative_to(Path(__file__).parent).as_posix()
     with pytest.MonkeyPatch.context() as patch:
-        if request.path.relative_to(Path(__file__).parent).parts[0] in FORKED_NODES:
-            from tests.support.cluster import forked_nodes
-
-            patch.setattr("coord.daemon.local.LocalCluster.start", forked_nodes.start)
+        if not (request.config.getoption("no_fork") or path.startswith(NOT_FORKED)):
+            forking.install(patch)
         yield
 
 
