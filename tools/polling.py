@@ -11,7 +11,10 @@ Errors = tuple[type[Exception], ...]
 
 TIMEOUT_S = 60.0
 """Generous, for a loaded machine. Most awaited states take a fraction of a second."""
-INTERVAL_S = 0.02
+INTERVAL_S, INTERVAL_MAX_S = 0.02, 0.15
+PAUSE_PER_CPU = 30
+"""By default, a condition that costs much CPU time, such as a login, is tried less often. It would
+otherwise delay the processes that it waits for."""
 
 
 def wait_for(
@@ -19,7 +22,7 @@ def wait_for(
     what: str | Callable[[], str] = "",
     *,
     timeout_s: float = TIMEOUT_S,
-    interval_s: float = INTERVAL_S,
+    interval_s: float | None = None,
     ignoring: Errors = (),
 ) -> T:
     """Calls `condition` until its result is true, and returns that result.
@@ -30,6 +33,7 @@ def wait_for(
     deadline = time.monotonic() + timeout_s
     last: object
     while True:
+        started_s = time.thread_time()
         try:
             if found := condition():
                 return found
@@ -39,14 +43,14 @@ def wait_for(
         if time.monotonic() > deadline:
             described = what() if callable(what) else what or condition
             raise AssertionError(f"not within {timeout_s:g} s: {described}; last: {last!r}")
-        time.sleep(interval_s)
+        time.sleep(_pause_s(interval_s, started_s))
 
 
 async def eventually(
     condition: Callable[[], Awaitable[T | None]] | Callable[[], T | None],
     *,
     timeout_s: float = TIMEOUT_S,
-    interval_s: float = INTERVAL_S,
+    interval_s: float | None = None,
     ignoring: Errors = (),
 ) -> T:
     """Like `wait_for`, but `condition` may be a coroutine function.
@@ -57,6 +61,7 @@ async def eventually(
     try:
         async with asyncio.timeout(timeout_s):
             while True:
+                started_s = time.thread_time()
                 try:
                     result = condition()
                     found = await result if inspect.iscoroutine(result) else result
@@ -65,7 +70,13 @@ async def eventually(
                     last = found
                 except ignoring as error:
                     last = error
-                await asyncio.sleep(interval_s)
+                await asyncio.sleep(_pause_s(interval_s, started_s))
     except TimeoutError as error:
         error.add_note(f"waited for {condition}; last: {last!r}")
         raise
+
+
+def _pause_s(interval_s: float | None, started_s: float) -> float:
+    if interval_s is not None:
+        return interval_s
+    return min(max(INTERVAL_S, PAUSE_PER_CPU * (time.thread_time() - started_s)), INTERVAL_MAX_S)

@@ -92,7 +92,7 @@ async def test_a_node_with_a_zeroed_block_abstains_until_it_is_refilled(tmp_path
 
 async def test_a_node_can_be_downgraded_only_after_a_leader_has_refilled_it(tmp_path):
     release = next(release for release in RELEASES if release.commit == "86be2ee")
-    old = run_from(release.unpack(tmp_path / "previous"))
+    old = run_from(release.installed)
     cluster = LocalCluster(tmp_path / "cluster", places=[old, old, Place()])
     async with asyncio.timeout(90), cluster:
         await create_group(cluster, "kept")

@@ -180,7 +180,7 @@ async def test_a_rebuilt_cluster_is_refused_until_it_is_named(own, tmp_path):
 
 async def test_a_member_stores_the_uid_that_an_upgrade_gives_its_cluster(tmp_path):
     without_uid = [release for release in RELEASES if release.level < IDENTITY_LEVEL]
-    old = run_from(without_uid[-1].unpack(tmp_path / "previous"))
+    old = run_from(without_uid[-1].installed)
     file = tmp_path / "member.json"
     settings = (
         '[timing]\nlease_default = "30s"\nheartbeat = "200ms"\n[[group]]\nname = "payments"\n'
@@ -218,7 +218,7 @@ async def test_a_follower_that_outlives_its_cluster_keeps_nobody_from_the_restor
 async def test_a_member_and_a_watch_follow_two_restores_of_one_backup(tmp_path, release):
     places, enter, backup = None, (), tmp_path / "one.backup"
     if release:
-        places = [run_from(release.unpack(tmp_path / "previous"))]
+        places = [run_from(release.installed)]
         enter = places[0].enter
     async with (
         asyncio.timeout(100),

@@ -10,6 +10,5 @@ def release(request):
 
 
 @pytest.fixture
-def previous_release(release, tmp_path):
-    """A directory with the `coord` package of `release`."""
-    return release.unpack(tmp_path / "previous")
+def previous_release(release):
+    return release.installed

@@ -26,8 +26,9 @@ PRIMARY_ONLY = '[process]\nrun = "primary"\n'
     ids=lambda value: getattr(value, "commit", value),
 )
 async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
-    tmp_path, previous_release, fault
+    tmp_path, release, fault
 ):
+    previous_release = release.unpack(tmp_path / "previous")
     settings = '[[group]]\nname = "g"\nlease = "6s"\n'
     async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:
         hosts = AgentGroup(tmp_path, cluster.endpoints, "g")
@@ -50,9 +51,9 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
             installed.symlink_to(old := installed.rename(tmp_path / "old-coord"))
             after = before
             # Once for each old release, the new agent also hands back to the old one.
-            for release in (new, old, new) if fault == "frozen agent" else (new,):
+            for package in (new, old, new) if fault == "frozen agent" else (new,):
                 installed.unlink()
-                installed.symlink_to(release)
+                installed.symlink_to(package)
                 await succeeds(previous_release, cluster, *agent, "reload")
                 replaced, after = after, await a.until(role="primary")
                 assert after["agent"] != replaced["agent"]

@@ -24,7 +24,7 @@ async def test_apply_is_refused_and_names_the_old_node(tmp_path, previous_releas
 
 
 async def test_a_setting_that_an_old_leader_would_ignore_is_refused(tmp_path):
-    old = run_from(RELEASES[1].unpack(tmp_path / "previous"))
+    old = run_from(RELEASES[1].installed)
     async with LocalCluster(tmp_path / "cluster", nodes=1, places=[old]) as cluster:
         edited = tmp_path / "edited.toml"
         group = '[[group]]\nname = "g"\nserve_timeout = "5s"\n'

@@ -43,7 +43,7 @@ async def test_planned_moves_fail_no_request_beside_the_previous_release(tmp_pat
     """The primary moves from an old agent to a new one, and back."""
     if old == "router" and not has_haproxy_2():
         pytest.skip("with HAProxy 3, a router of 0.2.0 never releases the requests that it holds")
-    previous = RELEASES[-1].unpack(tmp_path / "previous")
+    previous = RELEASES[-1].installed
     settings = '[[group]]\nname = "payments"\nlease = "20s"\n'
     places = [run_from(previous) if old == "nodes" else Place()]
     cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=settings, places=places)

@@ -63,7 +63,7 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
 
 @pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
 async def test_earlier_releases_refuse_data_of_a_higher_level(tmp_path, stored_in):
-    older = [one.unpack(tmp_path / one.commit) for one in RELEASES if one.level < FEATURE_LEVEL]
+    older = [one.installed for one in RELEASES if one.level < FEATURE_LEVEL]
     cluster = LocalCluster(tmp_path / "c", nodes=1)
     text = cluster.config.read_text()
     cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))

@@ -75,8 +75,9 @@ async def switch_over_with_old_clients(cluster: LocalCluster, installation: Path
 
 @releases_below(3)
 async def test_a_new_feature_waits_for_old_nodes_and_then_excludes_them(
-    tmp_path: Path, previous_release: Path
+    tmp_path: Path, release: Release
 ) -> None:
+    previous_release = release.unpack(tmp_path / "previous")
     level = previous_release / "coord/core/nodes.py"
     text = level.read_text()
     level.write_text(text.replace("\nFEATURE_LEVEL = 2\n", "\nFEATURE_LEVEL = 1\n"))

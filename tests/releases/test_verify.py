@@ -73,7 +73,7 @@ async def until_answered(cluster, times):
 
 
 async def test_every_coordctl_compares_all_releases(tmp_path):
-    places = [*(run_from(one.unpack(tmp_path / one.commit)) for one in RELEASES), Place()]
+    places = [*(run_from(one.installed) for one in RELEASES), Place()]
     async with busy_cluster(tmp_path, *places) as cluster:
         await until_answered(cluster, times=4)
         pairs = zip(reversed(places), cluster.nodes, strict=True)
@@ -82,7 +82,7 @@ async def test_every_coordctl_compares_all_releases(tmp_path):
 
 
 async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path):
-    previous = PREVIOUS.unpack(tmp_path / "previous")
+    previous = PREVIOUS.installed
     machine = previous / "coord/core/fsm/machine.py"
     machine.write_text(machine.read_text().replace("repr(summary)", "repr([summary])"))
     async with busy_cluster(tmp_path, *[run_from(previous)] * 2, Place(), Place()) as cluster:

@@ -61,6 +61,7 @@ async def test_two_routers_fail_no_request_in_switchovers_and_outages(tmp_path):
         await eventually(lambda: a.serving)
         b = await join(stack, cluster, "b", **security)
         await until_registered(cluster, "one", "two")
+        await until_ready(cluster, successors=2)
         async with calling(one.port, two.port) as outcomes:
             for name in "baba":
                 await switch_to(cluster, name)

@@ -24,7 +24,14 @@ REQUEST_MAX = 1 << 18
 AGENT, NODE, COORDCTL = "coord.agent.main", "coord.daemon.main", "coord.cli.main"
 IMPORTED_ON_USE = {
     NODE: ["uvloop"],
-    COORDCTL: ["coord.cli.commands.status"],
+    COORDCTL: [
+        "coord.cli.commands.status",
+        "coord.cli.commands.switchover",
+        "coord.cli.commands.backup",
+        "coord.cli.commands.router",
+        "coord.router.run",
+        "coord.agent.lock",
+    ],
     AGENT: [
         "coord.agent.cli",
         "coord.agent.parent_client",

@@ -28,8 +28,10 @@ SCRIPTS = {
     for name, module in (("coordd", NODE), ("coord-agent", AGENT), ("coordctl", COORDCTL))
 }
 COORDCTL_CODE = f"from {COORDCTL} import main; main()"
-READ_AT_START = ("PYTHON", "LD_", "GRPC_", "COVERAGE_", "LANG", "LC_", "TZ")
-"""Prefixes of the environment variables that a fork would get too late."""
+READ_AT_START = ("PYTHON", "GRPC_", "COVERAGE_", "LANG", "LC_", "LOCPATH", "TZ")
+"""Prefixes of the environment variables that a fork would get too late. Each set of values has its
+own servers."""
+OTHER_CODE = {"PYTHONPATH", "LD_PRELOAD"}
 UNSUPPORTED = {
     **dict.fromkeys(("executable", "preexec_fn", "uid", "gid", "gids")),
     **{"shell": False, "pass_fds": (), "umask": -1, "process_group": -1},
@@ -41,10 +43,6 @@ _execute_child, _waitpid = subprocess.Popen._execute_child, os.waitpid
 _signature = inspect.signature(_execute_child)
 _starting = threading.Lock()
 _running = {}
-
-
-def _read_at_start(environment):
-    return frozenset(one for one in environment.items() if one[0].startswith(READ_AT_START))
 
 
 class Forked:
@@ -92,7 +90,7 @@ def _parse(command, directory):
             return _parse(rest, directory)
         case [sys.executable, "-m", module, *_] if module in SCRIPTS.values():
             return module, command[1:], directory
-        case [sys.executable, "-c", code, *_] if code == COORDCTL_CODE:
+        case [sys.executable, "-c", code, *_] if code.strip() == COORDCTL_CODE:
             return COORDCTL, command[1:], directory
         case [script, *_] if script in SCRIPTS:
             return SCRIPTS[script], command, directory
@@ -107,9 +105,9 @@ def _choose_server(options):
         return None
     parsed = _parse(list(map(os.fsdecode, options["args"])), Path(options["cwd"] or ".").absolute())
     environment = os.environ if options["env"] is None else options["env"]
-    variables = _read_at_start(environment)
-    if parsed is None or variables != _read_at_start(os.environ):
+    if parsed is None or OTHER_CODE & environment.keys():
         return None
+    variables = frozenset(one for one in environment.items() if one[0].startswith(READ_AT_START))
     module, arguments, directory = parsed
     has_release = arguments[0] not in SCRIPTS and (directory / "coord" / "__init__.py").exists()
     root = directory if has_release else ROOT

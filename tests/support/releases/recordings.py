@@ -1,5 +1,6 @@
 """The earlier releases that this one is tested against. record.py wrote their files."""
 
+import atexit
 import fcntl
 import shutil
 import subprocess
@@ -8,6 +9,7 @@ import tarfile
 import tempfile
 import zlib
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 import pytest
@@ -41,6 +43,13 @@ class Release:
     def level_in_state(self) -> int:
         """`State.feature_level` in a cluster that has a node of this release."""
         return self.level if self.level >= RECORDED_LEVEL else 0
+
+    @cached_property
+    def installed(self) -> Path:
+        """A directory with the release's `coord` package, which no test may change."""
+        directory = tempfile.TemporaryDirectory(prefix=f"coord-{self.commit}-")
+        atexit.register(directory.cleanup)
+        return self.unpack(Path(directory.name))
 
     def unpack(self, directory: Path) -> Path:
         """Puts the release's `coord` package into `directory`, compiled as pip installs it."""
