@@ -255,12 +255,15 @@ class Client:
                     endpoint, DiscoveryServiceStub, method, request, timeout_s
                 )
             except CoordError as error:
-                errors[endpoint] = error
+                failure = error
             else:
                 pool.endpoints.mark_healthy(endpoint)
                 return response
-            if not await self._can_retry(errors[endpoint], metadata):
-                raise errors[endpoint]
+            # An attempt that this call's deadline has ended says less than the node's last answer.
+            if endpoint not in errors or self._clock.member_ms() < deadline_ms:
+                errors[endpoint] = failure
+            if not await self._can_retry(failure, metadata):
+                raise failure
             pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
 
     async def _claim_loop(self) -> None:

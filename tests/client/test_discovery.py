@@ -84,6 +84,21 @@ async def test_without_a_majority_it_reports_each_nodes_error() -> None:
             await client.primary("payments")
 
 
+async def test_an_attempt_that_the_deadline_ends_does_not_hide_the_nodes_answer() -> None:
+    async with FakeCluster() as cluster:
+        cluster.leaderless, node = True, cluster.nodes[0]
+        check = node._check
+
+        async def answer_once(*arguments):
+            node._check = lambda *_: asyncio.Event().wait()
+            await check(*arguments)
+
+        node._check = answer_once
+        async with coord.Client([node.endpoint], timeout_ms=1500) as client:
+            with pytest.raises(Unavailable, match="n1 knows of no majority"):
+                await client.primary("payments")
+
+
 async def test_watch_continues_on_another_node() -> None:
     async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         changes = client.watch("payments")
