@@ -14,7 +14,7 @@ import socket
 import subprocess
 import sys
 import threading
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from signal import SIGKILL
 
@@ -32,14 +32,13 @@ READ_AT_START = ("PYTHON", "GRPC_", "COVERAGE_", "LANG", "LC_", "LOCPATH", "TZ")
 """Prefixes of the environment variables that a fork would get too late. Each set of values has its
 own servers."""
 OTHER_CODE = {"PYTHONPATH", "LD_PRELOAD"}
-UNSUPPORTED = {
-    **dict.fromkeys(("executable", "preexec_fn", "uid", "gid", "gids")),
-    **{"shell": False, "pass_fds": (), "umask": -1, "process_group": -1},
-}
+UNSUPPORTED = {"shell": False, "pass_fds": (), "umask": -1, "process_group": -1} | dict.fromkeys(
+    ("executable", "preexec_fn", "uid", "gid", "gids")
+)
 """Arguments of Popen that must have these defaults."""
 STREAMS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
 
-_execute_child, _waitpid = subprocess.Popen._execute_child, os.waitpid
+_execute_child, _poll, _waitpid = subprocess.Popen._execute_child, subprocess.Popen.poll, os.waitpid
 _signature = inspect.signature(_execute_child)
 _starting = threading.Lock()
 _running = {}
@@ -50,7 +49,9 @@ class Forked:
 
     def __init__(self, replies):
         self._replies, self._status, self._reading = replies, None, threading.Lock()
-        self.pid = int(replies.recv(32))
+        pid = os.read(replies, 32)
+        assert pid, "the fork server has ended; see the captured stderr, or use --no-fork"
+        self.pid = int(pid)
 
     def wait(self, options):
         """As `os.waitpid`. Several threads may call it."""
@@ -61,22 +62,32 @@ class Forked:
         with self._reading:
             if self._status is None:
                 # Without a reply the server has ended, which kills its children.
-                self._status = int(self._replies.recv(32) or SIGKILL)
+                self._status = int(os.read(self._replies, 32) or SIGKILL)
                 del _running[self.pid]
         return self.pid, self._status
 
-    def __del__(self):
-        self._replies.close()
+    def __del__(self, close=os.close):
+        close(self._replies)
 
 
 def install(patch):
     patch.setattr(subprocess.Popen, "_execute_child", _fork_or_execute)
-    os.waitpid = _wait_for_any_child  # A process may outlive the patch.
+    os.waitpid, subprocess.Popen.poll = _wait_for_any_child, _poll_any_child  # Children outlive it.
 
 
 def _wait_for_any_child(pid, options):
     forked = _running.get(pid)
     return forked.wait(options) if forked else _waitpid(pid, options)
+
+
+def _poll_any_child(process):
+    """`Popen.poll` would not use the replaced `os.waitpid`."""
+    if not hasattr(process, "forked"):
+        return _poll(process)
+    pid, status = process.forked.wait(os.WNOHANG)
+    if pid:
+        process.returncode = os.waitstatus_to_exitcode(status)
+    return process.returncode
 
 
 def _parse(command, directory):
@@ -153,16 +164,7 @@ def _fork_or_execute(process, *arguments):
     replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         socket.send_fds(server, [json.dumps(request).encode()], [theirs.fileno(), *streams])
-    forked = Forked(replies)
+    forked = Forked(replies.detach())
     _running[forked.pid] = forked
-    process.pid, process._child_created = forked.pid, True
-    process.poll = partial(_poll, process, forked)
+    process.pid, process.forked, process._child_created = forked.pid, forked, True
     process._close_pipe_fds(*(options[name] for name in STREAMS))
-
-
-def _poll(process, forked):
-    """`Popen.poll` does not use the replaced `os.waitpid`."""
-    pid, status = forked.wait(os.WNOHANG)
-    if pid:
-        process.returncode = os.waitstatus_to_exitcode(status)
-    return process.returncode
