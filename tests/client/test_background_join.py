@@ -148,6 +148,7 @@ async def test_any_member_notices_silent_nodes():
         await until_status(member, "connected")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage", ["stopped", "silent", "token"])
 async def test_close_ends_the_attempts(cluster, outage):
     hang = threading.Event()

@@ -84,6 +84,7 @@ async def test_without_a_majority_it_reports_each_nodes_error() -> None:
             await client.primary("payments")
 
 
+@pytest.mark.slow
 async def test_an_attempt_that_the_deadline_ends_does_not_hide_the_nodes_answer() -> None:
     async with FakeCluster() as cluster:
         cluster.leaderless, node = True, cluster.nodes[0]

@@ -163,6 +163,7 @@ def test_so_does_a_node_to_which_a_single_member_has_returned(world, returning):
     assert sum(member.node == "a" for member in world.members) >= 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_second", "kept"), [(70, 120), (50, 48), (44, 30)])
 def test_primaries_keep_their_roles_as_far_as_the_capacity_allows(world, per_second, kept):
     world.per_second, world.overloaded = per_second, True

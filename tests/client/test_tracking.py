@@ -197,6 +197,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 async def test_only_the_applications_task_is_cancelled(layout, tmp_path, monkeypatch, caplog):
     is_own, home, root, name, more = LAYOUTS[layout]

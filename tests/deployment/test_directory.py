@@ -21,6 +21,8 @@ from coord.deployment.removal import remove_service
 from coord.errors import ConfigError
 from tests.support.directories import coordctl, edit
 
+pytestmark = pytest.mark.slow
+
 DOCS = Path(__file__).parents[2] / "docs/how-to"
 WEB = "web --port 8000 --virtual-ip 10.0.0.100/24 -- gateway"
 AGENT = "services/web/hosts/n1/agent.toml"
@@ -150,7 +152,6 @@ def test_a_program_stops_in_its_own_way_within_a_planned_move(shop, arguments, s
     assert int(process["stop_timeout"][:-1]) < int(group.get("release_timeout", "10s")[:-1])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -202,7 +203,6 @@ def test_a_service_needs_the_directory(tmp_path):
     assert "coordctl init" in coordctl(tmp_path, "service add x -- true", 2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "options"),
     [
@@ -319,7 +319,6 @@ def test_a_key_is_not_shipped_in_another_form(shop, how):
         load(shop)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "old", "new", "message"),
     [
@@ -354,7 +353,6 @@ def test_a_wrong_edit_is_reported(shop, file, old, new, message):
         load(shop)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["n2", "web@n2", "admin"])
 @pytest.mark.parametrize("fault", ["missing", "mismatched", "expired", "foreign"])
 def test_an_unusable_certificate_is_reported(shop, monkeypatch, name, fault):
@@ -376,7 +374,6 @@ def test_an_unusable_certificate_is_reported(shop, monkeypatch, name, fault):
         load(shop)
 
 
-@pytest.mark.slow
 def test_each_step_of_a_ca_rotation_changes_the_hosts_files(shop):
     trust = {"/etc/coord/certs/ca.crt", "/etc/coord-web/ca.crt"}
     pairs = {

@@ -16,6 +16,8 @@ from coord.deployment.plan import Action, plan_host
 from coord.deployment.survey import Survey
 from tests.support.directories import coordctl, edit
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = Package("0.2.0", "digest", "coord.whl", {})
 NODE, AGENT, ROUTER = "coordd@n1.service", "coord-agent@db.service", "coord-router@db.service"
 READER = "coord-router@db.read.service"
@@ -119,7 +121,6 @@ def test_both_authorities_are_trusted_while_certificates_change(shop, facts, sta
         assert not any(file.path.endswith("ca.crt") for file in step.write)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "problem"),
     [
@@ -165,7 +166,6 @@ def test_data_is_not_left_behind(shop, facts, file, old, problem):
     assert problem in found
 
 
-@pytest.mark.slow
 def test_an_export_has_each_hosts_files_and_a_wheel_that_exports_the_same(shop, tmp_path):
     folder = tmp_path / "files"
     coordctl(shop, f"deploy --export {folder}")

@@ -58,6 +58,7 @@ def large_reply(kind, *, details: bool) -> bytes:
     return reply.SerializeToString()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("released", [False, True])
 @pytest.mark.parametrize("kind", [GetStatusResponse, ListGroupsResponse, ListMembersResponse])
 async def test_warning_details_do_not_make_a_reply_too_large(kind, released):

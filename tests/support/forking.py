@@ -23,6 +23,8 @@ from tests.support import fork_server
 from tests.support.fork_server import AGENT, COORDCTL, NODE
 
 ROOT = Path(__file__).parents[2]
+INSTALLATIONS = {ROOT}
+"""The folders with a `coord` package that does not change during the run."""
 SCRIPTS = {
     str(Path(sys.executable).with_name(name)): module
     for name, module in (("coordd", NODE), ("coord-agent", AGENT), ("coordctl", COORDCTL))
@@ -122,8 +124,9 @@ def _choose_server(options):
     module, arguments, directory = parsed
     has_release = arguments[0] not in SCRIPTS and (directory / "coord" / "__init__.py").exists()
     root = directory if has_release else ROOT
-    if module == AGENT and root != ROOT:
-        return None  # Its parent may work differently.
+    # The parent of an earlier release's agent may work differently.
+    if root not in INSTALLATIONS or (module == AGENT and root != ROOT):
+        return None
     # The nodes of a cluster differ in their hash seeds, as on machines of their own.
     seed = sum(arguments[-1].encode()) % 3 if module == NODE else 0
     request = {

@@ -70,6 +70,7 @@ def test_empty_and_extreme_commands_survive_a_round_trip(command: Command) -> No
     assert decode_command(encode_command(command)) == command
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @settings(max_examples=5, deadline=None)
 @given(st.data())

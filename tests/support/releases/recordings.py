@@ -16,6 +16,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from coord.core.levels import RECORDED_LEVEL
+from tests.support.forking import INSTALLATIONS
 
 RECORDED = Path(__file__).parents[2] / "releases/recorded"
 
@@ -49,6 +50,7 @@ class Release:
         """A directory with the release's `coord` package, which no test may change."""
         directory = tempfile.TemporaryDirectory(prefix=f"coord-{self.commit}-")
         atexit.register(directory.cleanup)
+        INSTALLATIONS.add(Path(directory.name))
         return self.unpack(Path(directory.name))
 
     def unpack(self, directory: Path) -> Path:

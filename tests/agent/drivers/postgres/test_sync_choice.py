@@ -194,6 +194,7 @@ def run_random_faults(rules):
             group.run(rng.randrange(500, 5000))
 
 
+@pytest.mark.slow
 def test_every_promotable_standby_has_every_acknowledged_commit_at_every_step():
     run_random_faults(SyncStandbys)
 
