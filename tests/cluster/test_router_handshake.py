@@ -135,6 +135,7 @@ async def test_an_agent_stops_its_program_after_the_router_has_drained(group, tm
     first = await agents.agent("a", "")
     await first.until(role="primary")
     await group.slot("serving")
+    await eventually(agents.has_output)
     first.process.terminate()
     slot = await group.slot("draining")
     written = agents.book.stat().st_size

@@ -13,6 +13,7 @@ from coord.core.nodes import initial_roster
 from coord.core.state import Group, Settings, Slot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
+from coord.errors import Unavailable
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.request_series import RequestSeries
@@ -137,11 +138,26 @@ async def running():
             for node in nodes
         )
 
+    async def all_reach_the_leader():
+        try:
+            for node in nodes:
+                await node.coordinator.read_barrier(timeout_ms=1000)
+            async with asyncio.timeout(1):
+                await until(settled)
+        except (Unavailable, TimeoutError):
+            return False
+        return True
+
     async with AsyncExitStack() as stack:
         for node in nodes:
             await node.start(stack)
         await until(settled)
         cluster.clock.pause()
+        # A change of leader may have begun just before the pause.
+        while not await all_reach_the_leader():
+            cluster.clock.resume()
+            await until(settled)
+            cluster.clock.pause()
         cluster.leader, *cluster.followers = sorted(nodes, key=lambda n: not n.coordinator.leading)
         yield cluster
 
