@@ -74,10 +74,11 @@ async def test_it_retries_until_a_node_replies() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.slow
 async def test_without_a_majority_it_reports_each_nodes_error() -> None:
     async with (
         FakeCluster() as cluster,
-        coord.Client(cluster.endpoints, timeout_ms=400) as client,
+        coord.Client(cluster.endpoints) as client,
     ):
         cluster.leaderless = True
         with pytest.raises(Unavailable, match="n1 knows of no majority"):

@@ -264,5 +264,5 @@ async def test_a_router_is_patient_with_stalled_nodes_only_on_slow_hosts(tmp_pat
         node.send_signal(signal.SIGSTOP)
         with suppress(TimeoutError):
             async with asyncio.timeout(3.5 if slow else None):  # The length of the stall.
-                await router.until_logged("not registered")
+                await eventually(lambda: not router.is_registered)
         assert router.is_registered == slow
