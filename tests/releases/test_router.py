@@ -15,6 +15,7 @@ from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import RELEASES, releases_below
 from tests.support.router import RouterProcess, calling, join, post, until_answers, until_more
+from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy")]
 
@@ -25,7 +26,8 @@ async def test_a_router_follows_old_nodes_without_registering(tmp_path, previous
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(cluster)
         router = await stack.enter_async_context(RouterProcess(cluster, cluster.spare_ports[0]))
-        await join(stack, cluster, "a")
+        a = await join(stack, cluster, "a")
+        await eventually(lambda: a.serving)
         await router.until_logged("not registered")
         assert await post(router.port) == "a"
         await join(stack, cluster, "b")
