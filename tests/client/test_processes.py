@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.client.programs import Programs
+from tests.support.client.programs import Programs, find_python
 
 pytestmark = pytest.mark.slow
 
@@ -11,6 +11,12 @@ pytestmark = pytest.mark.slow
 def programs(threaded_cluster, tmp_path):
     with Programs(tmp_path, threaded_cluster.endpoints) as programs:
         yield programs
+
+
+@pytest.fixture(params=["3.11", "3.14"])
+def python(request):
+    """They differ in what a child keeps of its parent's tasks."""
+    return find_python(request.param)
 
 
 ATTEMPTS = """
@@ -138,8 +144,60 @@ UVLOOP_PARENT = ASYNCIO_PARENT.replace("asyncio.run(", "import uvloop; uvloop.ru
 @pytest.mark.parametrize(
     "source", [SYNC_PARENT, ASYNCIO_PARENT, UVLOOP_PARENT], ids=["sync", "asyncio", "uvloop"]
 )
-def test_a_child_that_exits_normally_does_not_disturb_its_parent(programs, source):
-    assert programs.script(source).finish() == "demoted\n" * 2
+def test_a_child_that_exits_normally_does_not_disturb_its_parent(programs, python, source):
+    assert programs.script(source, python=python).finish() == "demoted\n" * 2
+
+
+@pytest.mark.parametrize(
+    ("end", "status"), [("sys.exit(3)", 3), ("raise OSError", 0), ("return", 0)]
+)
+@pytest.mark.parametrize("library", ["asyncio", "uvloop"])
+def test_a_child_runs_nothing_that_was_due_in_its_parents_loop(
+    programs, python, library, end, status
+):
+    """A reader that ran in the child would take the parent's data, as gRPC's would its events."""
+    source = f"""
+        import asyncio, os, socket, sys, time, coord, {library}
+        parent = os.getpid()
+
+        def note(what):
+            print(f"{{what}} in {{'parent' if os.getpid() == parent else 'child'}}\\n", end="")
+
+        async def other_task():
+            note("task")
+
+        async def fork(writer):
+            loop = asyncio.get_running_loop()
+            loop.call_later(0.001, note, "timer")
+            writer.send(b"x")
+            time.sleep(0.01)
+            if os.fork() == 0:
+                {end}
+            assert os.waitstatus_to_exitcode(os.wait()[1]) == {status}
+
+        async def main():
+            loop, read = asyncio.get_running_loop(), asyncio.Event()
+            reader, writer = socket.socketpair()
+            loop.add_reader(reader, lambda: (reader.recv(1), note("reader"), read.set()))
+            async with coord.Client() as client:
+                await client.primary("payments")
+                tasks = [asyncio.create_task(fork(writer)), asyncio.create_task(other_task())]
+                tasks[0].add_done_callback(lambda _: note("done"))
+                loop.call_soon(note, "callback")
+                await asyncio.wait_for(asyncio.gather(*tasks, read.wait()), 10)
+                await client.primary("payments")
+            loop.remove_reader(reader)
+            reader.close(), writer.close()
+
+        try:
+            {library}.run(main())
+        except asyncio.CancelledError:  # The child's loop has stopped before `main` ended.
+            if os.getpid() == parent:
+                raise
+    """
+    assert sorted(programs.script(source, python=python).finish().splitlines()) == [
+        f"{what} in parent" for what in ("callback", "done", "reader", "task", "timer")
+    ]
 
 
 @pytest.mark.parametrize(

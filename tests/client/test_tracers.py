@@ -10,8 +10,7 @@ import pytest
 
 import coord.sync
 import coord.testing
-from tests.support.client.programs import Programs
-from tests.support.requirements import unavailable
+from tests.support.client.programs import Programs, find_python
 from tools.polling import TIMEOUT_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -45,15 +44,6 @@ def cluster():
     settings = "".join(group.format(*run) for run in RUNS)
     with coord.testing.Cluster(nodes=1, groups=[], settings=settings) as cluster:
         yield cluster
-
-
-def find_python(version):
-    if sys.version.startswith(f"{version}."):
-        return sys.executable
-    python = Path(sys.prefix, f"python{version}/bin/python")
-    if not python.exists():
-        unavailable(f"needs Python {version}: install it or micromamba, and run scripts/setup")
-    return python
 
 
 def tracked_lines(style):

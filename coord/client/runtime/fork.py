@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 import threading
+from collections import deque
 from contextlib import suppress
 from pathlib import Path
 from types import FunctionType
@@ -27,20 +28,21 @@ GRPC_THREADS = {b"event_engine", b"grpc_global_tim", b"lifeguard"}
 STOP_S = 1.0
 """How long the first fork after closing all members and clients waits for gRPC to stop."""
 POLL_S = 0.005
+UVLOOP_HANDLES = {"uvloop.loop.Handle", "uvloop.loop.TimerHandle"}
 
 _grpc_pid: int | None = None
 """The process in which gRPC was started."""
 _users: WeakKeyDictionary[object, asyncio.AbstractEventLoop] = WeakKeyDictionary()
 _may_stop = False
-_forking_loop: asyncio.AbstractEventLoop | None = None
-"""The event loop of the thread that is forking, if members or clients run in it."""
 STOP_SIGNALS: dict[int, Any] = {
     signal.SIGTERM: signal.SIG_DFL,
     signal.SIGINT: signal.default_int_handler,
 }
 """With the handlers that a new Python process has."""
 _forking = threading.local()
-"""`mask` is the signal mask to restore after the fork."""
+"""`mask` is the signal mask to restore after the fork. `running` is the thread's event loop, its
+current task and all its tasks, if members or clients run in it. Python 3.14 forgets the tasks in
+the child."""
 
 
 def is_inherited() -> bool:
@@ -76,9 +78,9 @@ def note_closed(user: object) -> None:
 
 
 def _before_fork() -> None:
-    global _forking_loop
     loop = asyncio._get_running_loop()
-    _forking_loop = loop if loop is not None and loop in list(_users.values()) else None
+    if loop is not None and loop in list(_users.values()):
+        _forking.running = (loop, asyncio.current_task(), asyncio.all_tasks())
     _check_grpc()
     if (_users or current_call() is not None) and not is_inherited():
         # A signal that is sent right after the fork has to wait until the child has its handlers.
@@ -86,7 +88,8 @@ def _before_fork() -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
 
-def _restore_signal_mask() -> None:
+def _finish_fork() -> None:
+    vars(_forking).pop("running", None)
     if (mask := vars(_forking).pop("mask", None)) is not None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
@@ -140,27 +143,58 @@ def _after_fork_in_child() -> None:
     """The child's exit would cancel the parent's calls, on the parent's connections: destructors do
     that, and so does `asyncio.run`, which cancels all tasks."""
     inherited: list[object] = list(_users.items())
-    if _forking_loop is not None:
-        inherited += _disable(_forking_loop)
+    if hasattr(_forking, "running"):
+        inherited.append(_disable(*_forking.running))
     if inherited:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))  # Never freed, even at exit.
-    if hasattr(_forking, "mask"):
-        try:
+    try:
+        if hasattr(_forking, "mask"):
             _reset_signals()
-        finally:
-            _restore_signal_mask()
+    finally:
+        _finish_fork()
 
 
-def _disable(loop: Any) -> set[asyncio.Task[Any]]:
-    """Keeps the child from running or closing the parent's loop. Returns the loop's tasks."""
-    tasks = asyncio.all_tasks(loop)
-    for task in tasks:
-        asyncio.tasks._unregister_task(task)
+def _disable(
+    loop: Any, current: asyncio.Task[Any] | None, tasks: set[asyncio.Task[Any]]
+) -> list[object]:
+    """Keeps the child from running or closing the parent's loop. Returns what must not be freed."""
+    # A stopped loop still finishes its iteration, and uvloop also polls the parent's sockets.
+    handles = _handles(loop)
+    kept: list[object] = [tasks, gc.get_referents(*handles)]
+    for handle in handles:
+        handle.cancel()
     loop.stop()
-    loop.set_exception_handler(lambda *_: None)  # uvloop still calls due timers, which then fail.
+    loop.set_exception_handler(lambda *_: _exit_with(current))
+    loop.call_soon = lambda *callback, **_: kept.append(callback)
     loop.run_until_complete = _discard
     loop.close = lambda: None
-    return tasks
+    # `asyncio.run` waits for unfinished tasks. A future's `cancel` ends one without running it.
+    for task in tasks - {current}:
+        future: Any = next(kind for kind in type(task).mro() if kind.__name__ == "Future")
+        future.cancel(task)
+    return kept
+
+
+def _handles(loop: object) -> list[Any]:
+    """The loop's ready callbacks, its timers and uvloop's readers. No loop has an API for them."""
+    handles, seen, unvisited = [], {id(loop)}, gc.get_referents(loop)
+    while unvisited:
+        if id(part := unvisited.pop()) in seen:
+            continue
+        seen.add(id(part))
+        kind = type(part)
+        name = f"{kind.__module__}.{kind.__name__}"
+        if isinstance(part, asyncio.Handle) or name in UVLOOP_HANDLES:
+            handles.append(part)
+        elif kind in (deque, dict, list, set) or name == "uvloop.loop.UVPoll":
+            unvisited += gc.get_referents(part)
+    return handles
+
+
+def _exit_with(task: asyncio.Task[Any] | None) -> None:
+    """In a child, Python 3.14 reports a task's `sys.exit` as an error of the loop."""
+    if task and task.done() and not task.cancelled() and isinstance(task.exception(), SystemExit):
+        task.result()
 
 
 def _discard(work: object) -> None:
@@ -171,6 +205,6 @@ def _discard(work: object) -> None:
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
         before=_before_fork,
-        after_in_parent=_restore_signal_mask,
+        after_in_parent=_finish_fork,
         after_in_child=_after_fork_in_child,
     )

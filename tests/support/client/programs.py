@@ -6,8 +6,19 @@ import subprocess
 import sys
 import textwrap
 from contextlib import suppress
+from pathlib import Path
 
+from tests.support.requirements import unavailable
 from tools.polling import wait_for
+
+
+def find_python(version):
+    if sys.version.startswith(f"{version}."):
+        return sys.executable
+    python = Path(sys.prefix, f"python{version}/bin/python")
+    if not python.exists():
+        unavailable(f"needs Python {version}: install it or micromamba, and run scripts/setup")
+    return python
 
 
 class Program:
@@ -54,10 +65,11 @@ class Programs:
         self._started.append(Program(arguments, log, self._variables | variables, python))
         return self._started[-1]
 
-    def script(self, source, *arguments):
+    def script(self, source, *arguments, python=sys.executable):
         (self.folder / "script.py").write_text(textwrap.dedent(source))
         # From 3.12 on, Python warns a script that forks with threads, as some do on purpose.
-        return self.start("-Wignore:This process:DeprecationWarning", "script.py", *arguments)
+        quiet = "-Wignore:This process:DeprecationWarning"
+        return self.start(quiet, "script.py", *arguments, python=python)
 
     def __enter__(self):
         return self
