@@ -14,7 +14,7 @@ from coord.agent.drivers.leaving import LeavingStandby
 from coord.agent.drivers.lineage import LineageRecord
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
-from coord.api.v1 import member_pb2
+from coord.api.v1 import discovery_pb2, member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client
 from coord.client.records import MemberStatus
@@ -114,6 +114,13 @@ class GroupRecord:
 
     async def is_nearby(self, primary: str, standby: str) -> bool:
         return standby in nearby(await self.client.members(self._group), primary)
+
+    async def synchronous_of(self, member: str) -> str:
+        """The value of `synchronous` that a member reports, or "" if the nodes do not know it."""
+        request = discovery_pb2.ListMembersRequest(group=self._group)
+        found = await self.client._call("ListMembers", request, discovery_pb2.ListMembersResponse)
+        values = (one.settings.get("synchronous", "") for one in found.members if one.id == member)
+        return next(values, "")
 
     async def leaves_to_successor(self) -> bool:
         """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause

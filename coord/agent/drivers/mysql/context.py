@@ -16,6 +16,7 @@ from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.events import Events
 from coord.agent.drivers.mysql.housekeeping import Housekeeping
 from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
 from coord.interfaces import Clock
@@ -32,6 +33,8 @@ class Source(NamedTuple):
     state: ServerState
     is_nearby: bool = False
     """`synchronous_regions` keeps this member from confirming its commits."""
+    lists_connected: bool = False
+    """It has `synchronous = "on"`. Only a strict standby that is not listed finds that out."""
 
 
 class Context:
@@ -122,10 +125,14 @@ class Context:
             promoted = group_state.record.term == primary.term
         else:
             promoted = state.writable or state.term == primary.term
-        is_nearby = False
+        is_nearby = lists_connected = False
         if self.settings.synchronous_regions:
             is_nearby = await self.group_record.is_nearby(primary.member, self.member)
-        return Source(primary.address, primary.term, state, is_nearby) if promoted else None
+        unlisted = not (self.member in group_state.promotable or self.settings.nosync or is_nearby)
+        if unlisted and self.settings.synchronous_mode == SynchronousMode.STRICT:
+            lists_connected = await self.group_record.synchronous_of(primary.member) == "on"
+        source = Source(primary.address, primary.term, state, is_nearby, lists_connected)
+        return source if promoted else None
 
 
 async def repeat(cycle: Callable[[], Awaitable[None]], interval_s: Callable[[], float]) -> None:

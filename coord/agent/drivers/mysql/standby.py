@@ -356,13 +356,11 @@ class StandbyMonitor:
             # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its
             # last commits after a crash, acknowledged or not (MDEV-33465).
             await control.enforce({control.ack_variable: int(acks)})
-        # A primary that commits alone is not strict, and lists a standby only once it is connected.
-        expected = self._listed or (source.state.writable and not source.state.semisync)
+        # Only a strict primary lists a standby before it connects. One that commits alone is not.
+        commits_alone = source.state.writable and not source.state.semisync
+        expected = self._listed or commits_alone or source.lists_connected
         if acks and settings.synchronous_mode == SynchronousMode.STRICT and not expected:
-            self._waiting = (
-                "the primary has not listed it yet; can its agent reach this server, "
-                'and does it have synchronous = "strict" too?'
-            )
+            self._waiting = "the primary has not listed it yet; can its agent reach this server?"
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
                 self._term = 0
