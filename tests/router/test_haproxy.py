@@ -6,6 +6,7 @@ import os
 import signal
 import socket
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -100,6 +101,8 @@ async def test_a_lost_host_fails_only_the_request_that_it_had(start, port, servi
 async def test_a_request_that_was_once_held_is_ended_like_any_other(
     start, port, services, protocol, may_reset, monkeypatch
 ):
+    # From Python 3.12 on, asyncio may already have chosen to watch its children with pidfds.
+    monkeypatch.setattr("asyncio.unix_events.os", SimpleNamespace(**vars(os)))
     for name in ("os.pidfd_open", "signal.pidfd_send_signal"):  # Some builds of Python lack them.
         monkeypatch.delattr(name, raising=False)
     if not may_reset:

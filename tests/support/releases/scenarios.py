@@ -44,7 +44,8 @@ class Host(Programs):
         (self.folder / name).write_text(text)
 
     def sql(self, database, statement):
-        with closing(sqlite3.connect(self.folder / database, TIMEOUT_S)) as connection, connection:
+        connection = sqlite3.connect(self.folder / database, timeout=TIMEOUT_S)
+        with closing(connection), connection:
             return connection.execute(statement).fetchall()
 
     def with_our_addresses(self, name):
