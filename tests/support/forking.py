@@ -41,6 +41,7 @@ UNSUPPORTED = {"shell": False, "pass_fds": (), "umask": -1, "process_group": -1}
 STREAMS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
 
 _execute_child, _poll, _waitpid = subprocess.Popen._execute_child, subprocess.Popen.poll, os.waitpid
+_waitid, _pidfd_open = os.waitid, getattr(os, "pidfd_open", None)
 _signature = inspect.signature(_execute_child)
 _starting = threading.Lock()
 _running = {}
@@ -55,11 +56,14 @@ class Forked:
         assert pid, "the fork server has ended; see the captured stderr, or use --no-fork"
         self.pid = int(pid)
 
-    def wait(self, options):
-        """As `os.waitpid`. Several threads may call it."""
+    def has_exited(self, options):
         exited = select.poll()
         exited.register(self._replies, select.POLLIN)
-        if not exited.poll(0 if options & os.WNOHANG else None):
+        return bool(exited.poll(0 if options & os.WNOHANG else None))
+
+    def wait(self, options):
+        """As `os.waitpid`. Several threads may call it."""
+        if not self.has_exited(options):
             return 0, 0
         with self._reading:
             if self._status is None:
@@ -75,6 +79,25 @@ class Forked:
 def install(patch):
     patch.setattr(subprocess.Popen, "_execute_child", _fork_or_execute)
     os.waitpid, subprocess.Popen.poll = _wait_for_any_child, _poll_any_child  # Children outlive it.
+    os.waitid = _wait_without_reaping
+    if _pidfd_open:
+        os.pidfd_open = _open_even_if_reaped
+
+
+def _wait_without_reaping(kind, pid, options):
+    """asyncio calls this in a Python without pidfds, and ignores the result."""
+    forked = _running.get(pid) if (kind, options) == (os.P_PID, os.WEXITED | os.WNOWAIT) else None
+    return forked.has_exited(options) if forked else _waitid(kind, pid, options)
+
+
+def _open_even_if_reaped(pid, flags=0):
+    """The server reaps its children at once, but asyncio expects to do that itself."""
+    try:
+        return _pidfd_open(pid, flags)
+    except ProcessLookupError:
+        if pid not in _running:
+            raise
+        return os.eventfd(1)
 
 
 def _wait_for_any_child(pid, options):
