@@ -302,6 +302,7 @@ def test_a_fault_that_the_member_already_has_does_not_prevent_a_reload(hosts, gr
 
 
 def test_an_old_guardian_removes_the_address_and_runs_the_hook(hosts, group, tmp_path):
+    RELEASES[0].require_working_agent()
     installation = RELEASES[0].unpack(tmp_path / "installation")
     a = Agent(hosts[0], group, hooks(V4), cwd=installation)
     a.until(role="primary")

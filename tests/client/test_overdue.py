@@ -34,7 +34,8 @@ def run(work=lambda _: asyncio.Event().wait(), run_loop=asyncio.run, **options):
             loop = asyncio.get_running_loop()
             loop.add_signal_handler(signal.SIGTERM, lambda: loop.create_task(member.close()))
             await member.run_while_primary(work)
-    run_loop(main())
+    if __name__ == "__main__":  # From Python 3.14 on, a process pool imports the script.
+        run_loop(main())
 
 def run_sync(work):
     with coord.sync.Member("payments", "a") as member:

@@ -262,7 +262,7 @@ def test_the_successor_of_an_ended_process_does_not_wait_for_the_lease(group, se
 def test_an_ended_process_counts_as_a_failure_and_gets_the_hold(group, settings, cause):
     group.ctl("group create", f"--lease {'3s' if settings else '1m'} {settings}")
     ending = "from coord.client.callbacks import watchdog; watchdog.exit_with_children(70)"
-    group.start_a(STUCK.replace("def work(grant, stop):", f"def work(*_):\n    {ending}")).finish(
-        70
-    )
+    source = STUCK.replace("def work(grant, stop):", f"def work(*_):\n    {ending}")
+    # conda-forge's builds of Python lack this function.
+    group.start_a(f"vars(os).pop('memfd_create', None)\n{source}").finish(70)
     wait_for(lambda: cause in group.ctl("history", "-o json").lower())

@@ -28,6 +28,7 @@ PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
     tmp_path, release, fault
 ):
+    release.require_working_agent()
     previous_release = release.unpack(tmp_path / "previous")
     settings = '[[group]]\nname = "g"\nlease = "6s"\n'
     async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:

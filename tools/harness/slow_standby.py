@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from coord.system.descriptors import pidfd_open
 from tools.harness.databases import Host
 
 RUN_S = 0.01
@@ -27,7 +28,7 @@ def slowed(host: Host, pause_s: float | None = None, *, discard: bool = False) -
 
     `discard`: PostgreSQL then loses what was sent meanwhile, as if the network had been cut.
     """
-    process, ended = os.pidfd_open(_receiver(host)), threading.Event()
+    process, ended = pidfd_open(_receiver(host)), threading.Event()
 
     def throttle() -> None:
         with suppress(ProcessLookupError):

@@ -6,6 +6,7 @@ the killed children are gone, reports, and exits. A helper process would not do,
 and container runtimes kill it with the main one. If any step fails, the leases run out.
 """
 
+import ctypes
 import os
 import pickle
 import signal
@@ -63,7 +64,7 @@ def replace_process(status: int, kill_children: Callable[[], set[Process]]) -> N
     members = filter(None, (reference() for reference in owners.valuerefs()))
     if not (sessions := [one for member in members if (one := member.session_to_close())]):
         return
-    descriptor = os.memfd_create("coord", 0)  # Unlike arguments, it is hidden from other users.
+    descriptor = _create_memory_file()  # Unlike arguments, it is hidden from other users.
     os.pwrite(descriptor, pickle.dumps(sessions), 0)
     paths = [*map(str, sys.path), str(Path(__file__).parents[3])]
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # Keeps the exit status.
@@ -72,6 +73,13 @@ def replace_process(status: int, kill_children: Callable[[], set[Process]]) -> N
     )
     # -S leaves out what tracers and debuggers add to every interpreter.
     os.execv(INTERPRETER, [sys.executable, "-S", "-P", "-c", program, *paths])
+
+
+def _create_memory_file() -> int:
+    """A file on a disk could block. Python lacks the function when built against an old libc."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("coord", 0)
+    return int(ctypes.CDLL(None).memfd_create(b"coord", 0))
 
 
 def close_sessions(descriptor: int, killed: set[Process]) -> None:

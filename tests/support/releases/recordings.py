@@ -2,6 +2,7 @@
 
 import atexit
 import fcntl
+import os
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 
 from coord.core.levels import RECORDED_LEVEL
 from tests.support.forking import INSTALLATIONS
+from tests.support.requirements import unavailable
 
 RECORDED = Path(__file__).parents[2] / "releases/recorded"
 
@@ -52,6 +54,10 @@ class Release:
         atexit.register(directory.cleanup)
         INSTALLATIONS.add(Path(directory.name))
         return self.unpack(Path(directory.name))
+
+    def require_working_agent(self) -> None:
+        if self.commit == "fb46382" and not hasattr(os, "pidfd_open"):
+            unavailable("that release's agent needs a Python that has os.pidfd_open")
 
     def unpack(self, directory: Path) -> Path:
         """Puts the release's `coord` package into `directory`, compiled as pip installs it."""
