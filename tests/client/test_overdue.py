@@ -23,8 +23,8 @@ def steps(*_):
         os.write(1, f"step {os.getpid()} {time.monotonic()}\\n".encode())
         time.sleep(0.02)
 
-def fork(target):
-    child = multiprocessing.get_context("fork").Process(target=target)
+def fork(target, method="fork"):
+    child = multiprocessing.get_context(method).Process(target=target)
     child.start()
     return child
 
@@ -45,6 +45,12 @@ def run_sync(work):
 IN_THREAD = "run(lambda _: asyncio.to_thread(steps))"
 IN_PROCESS_POOL = "run(lambda _: asyncio.wrap_future(ProcessPoolExecutor(1).submit(steps)))"
 IN_CHILD = "run_sync(lambda grant, stop: fork(steps).join())"
+IN_FORKSERVER = """
+async def work(_):
+    fork(steps, "forkserver")
+    await asyncio.Event().wait()
+run(work)
+"""
 ON_DEMOTE_HANGS = """
 run(on_promote=lambda _: threading.Thread(target=steps).start(),
     on_demote=lambda _: asyncio.Event().wait())
@@ -83,8 +89,12 @@ def last_step_s(program):
 
 @pytest.mark.parametrize(
     ("source", "named"),
-    [(IN_THREAD, "the job steps"), (IN_CHILD, "process"), (ON_DEMOTE_HANGS, "on_demote")],
-    ids=["thread", "child", "on_demote"],
+    [
+        pytest.param(IN_THREAD, "the job steps", id="thread"),
+        pytest.param(IN_CHILD, "process", id="child"),
+        pytest.param(IN_FORKSERVER, "process", id="child of a fork server"),
+        pytest.param(ON_DEMOTE_HANGS, "on_demote", id="on_demote"),
+    ],
 )
 def test_the_process_ends_after_the_release_timeout(threaded_cluster, start, source, named):
     threaded_cluster.lease_ms, threaded_cluster.release_timeout_ms = 600_000, 100

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from coord.system.descriptors import pidfd_open
+from coord.client.callbacks import processes
 from tools.harness.databases import Host
 
 RUN_S = 0.01
@@ -28,26 +28,29 @@ def slowed(host: Host, pause_s: float | None = None, *, discard: bool = False) -
 
     `discard`: PostgreSQL then loses what was sent meanwhile, as if the network had been cut.
     """
-    process, ended = pidfd_open(_receiver(host)), threading.Event()
+    pid, ended = _receiver(host), threading.Event()
+    process = processes.find(pid)
+    assert process, f"the receiver of {host.name} has ended"
+
+    def send(number: int) -> None:
+        if process.is_running():
+            os.kill(pid, number)
 
     def throttle() -> None:
         with suppress(ProcessLookupError):
             while not ended.wait(pause_s):
-                signal.pidfd_send_signal(process, signal.SIGCONT)
+                send(signal.SIGCONT)
                 ended.wait(RUN_S)
-                signal.pidfd_send_signal(process, signal.SIGSTOP)
+                send(signal.SIGSTOP)
             if discard and host.cluster.database == "postgres":
-                signal.pidfd_send_signal(process, signal.SIGTERM)
-            signal.pidfd_send_signal(process, signal.SIGCONT)
+                send(signal.SIGTERM)
+            send(signal.SIGCONT)
 
     thread = threading.Thread(target=throttle, daemon=True)
+    send(signal.SIGSTOP)
+    thread.start()
     try:
-        signal.pidfd_send_signal(process, signal.SIGSTOP)
-        thread.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            thread.join()
+        yield
     finally:
-        os.close(process)
+        ended.set()
+        thread.join()
