@@ -7,10 +7,10 @@ clock directly, so if the thread is stuck, the deadline passes and the member st
 import asyncio
 import contextvars
 import threading
+from _queue import SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from queue import SimpleQueue
 from types import TracebackType
 from typing import Self, TypedDict, Unpack
 

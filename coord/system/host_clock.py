@@ -8,10 +8,10 @@ import _thread
 import os
 import signal
 import threading
+from _queue import Empty, SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
-from queue import Empty, SimpleQueue
 
 from coord.core import pauses
 from coord.core.pauses import HostOffset

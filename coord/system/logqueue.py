@@ -21,10 +21,10 @@ import os
 import re
 import select
 import threading
+from _queue import SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
 
 QUEUE_MAX = 1024
 LINE_MAX = 1 << 15

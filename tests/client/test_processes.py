@@ -218,6 +218,25 @@ def test_gevent_without_patched_threads_works(programs):
     assert programs.script(f"{patch}\n{ATTEMPTS}\ntry_everything()").finish().count("worked") == 4
 
 
+def test_the_sdks_threads_run_no_greenlets(programs):
+    """Python ends daemon threads at its exit, which crashes the process if one is in a greenlet."""
+    source = """
+        from gevent import monkey; monkey.patch_all(thread=False)
+        import gc, threading, gevent.hub, coord.sync
+
+        with coord.sync.Member("payments", "a", on_promote=lambda _: None) as member:
+            member.until_primary()
+            with coord.sync.Client() as client:
+                client.members("payments")
+            member.step_down()
+            member.run_while_primary(lambda grant, stop: (stop.wait(0.1), member.close()))
+            hubs = [one for one in gc.get_objects() if isinstance(one, gevent.hub.Hub)]
+            started = filter(None, hubs)
+            print([hub for hub in started if hub.thread_ident != threading.get_ident()])
+    """
+    assert programs.script(source).finish() == "[]\n"
+
+
 def test_members_and_clients_in_several_threads_log_no_errors(programs):
     source = """
         import asyncio, coord

@@ -10,10 +10,10 @@ import contextvars
 import inspect
 import sys
 import threading
+from _queue import SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial, wraps
-from queue import SimpleQueue
 from typing import NoReturn, TypeAlias, TypeVar, TypeVarTuple
 from weakref import WeakSet
 

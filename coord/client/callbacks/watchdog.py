@@ -15,7 +15,7 @@ from typing import NoReturn, Protocol
 
 from coord.client.callbacks.exiting import replace_process
 from coord.client.callbacks.processes import Process, descendants, kill_trees
-from coord.system import monotonic_s, sleep
+from coord.system import monotonic_s
 from coord.system.logqueue import sdk_logger, sdk_queue, stderr
 
 log = sdk_logger("coord.client.callbacks")
@@ -126,7 +126,7 @@ class CallbackWatchdog:
         while True:
             self._changed.clear()
             due_s = self._check_all()
-            sleep(CHECK_MS / 1000)
+            threading.Event().wait(CHECK_MS / 1000)  # gevent may have replaced `sleep`.
             self._changed.wait(None if due_s is None else due_s - monotonic_s())
 
     def _check_all(self) -> float | None:

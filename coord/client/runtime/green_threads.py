@@ -4,6 +4,7 @@ grpc.aio waits for events in a thread that blocks in C. As a greenlet, it would 
 process forever.
 """
 
+import asyncio
 import sys
 
 from coord.errors import ConfigError
@@ -23,3 +24,12 @@ def require_native_threads() -> None:
         f"workers without {library} (gunicorn: -k gthread; Celery: --pool prefork or threads), or "
         f"run the service under coord-agent instead of using the SDK"
     )
+
+
+def new_native_loop() -> asyncio.AbstractEventLoop:
+    """gevent can patch all but threads. Its selector would then run a greenlet in a daemon thread,
+    which can crash the process at its exit."""
+    gevent = sys.modules.get("gevent.monkey")
+    if gevent is not None and gevent.is_module_patched("selectors"):
+        return asyncio.SelectorEventLoop(gevent.get_original("selectors", "DefaultSelector")())
+    return asyncio.new_event_loop()

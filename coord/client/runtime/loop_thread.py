@@ -13,6 +13,7 @@ from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
 from coord.client.runtime.fork import require_usable_grpc
+from coord.client.runtime.green_threads import new_native_loop
 from coord.errors import Unavailable
 
 Result = TypeVar("Result")
@@ -44,8 +45,7 @@ def shared_loop() -> asyncio.AbstractEventLoop:
 
 def _run(created: Future[asyncio.AbstractEventLoop]) -> None:
     try:
-        # Created here, because gevent's selector works only in the thread that created it.
-        loop = asyncio.new_event_loop()
+        loop = new_native_loop()
     except Exception as error:
         _loops.pop(os.getpid()).set_exception(error)
         return
