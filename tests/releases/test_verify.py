@@ -82,7 +82,7 @@ async def test_every_coordctl_compares_all_releases(tmp_path):
 
 
 async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path):
-    previous = PREVIOUS.installed
+    previous = PREVIOUS.unpack(tmp_path / "previous")
     machine = previous / "coord/core/fsm/machine.py"
     machine.write_text(machine.read_text().replace("repr(summary)", "repr([summary])"))
     async with busy_cluster(tmp_path, *[run_from(previous)] * 2, Place(), Place()) as cluster:
