@@ -85,6 +85,13 @@ def _forked_programs(request):
         yield
 
 
+@pytest.fixture
+def caplog(caplog):
+    """An earlier test's unfinished task logs an error when it is collected, whenever that is."""
+    gc.collect()
+    return caplog
+
+
 def pytest_runtest_setup(item):
     for marker in item.iter_markers("needs"):
         require(*marker.args)

@@ -12,7 +12,8 @@ from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
 @pytest.fixture
 def threaded_cluster() -> Iterator[FakeCluster]:
     """Runs in its own thread and event loop."""
-    loop = asyncio.new_event_loop()
+    runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+    loop = runner.get_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
@@ -25,4 +26,4 @@ def threaded_cluster() -> Iterator[FakeCluster]:
     asyncio.run_coroutine_threadsafe(cluster.__aexit__(), loop).result(TIMEOUT_S + 30)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
-    loop.close()
+    runner.close()  # Unlike the loop's own method, it ends gRPC's remaining tasks.
