@@ -94,3 +94,15 @@ def test_a_former_primary_is_not_adopted_beside_a_newer_timeline(cluster):
     primary.start()
     assert cluster.primary() is primary
     assert primary.count() == 5
+
+
+@pytest.mark.databases("mariadb")
+def test_creating_a_database_spares_the_temporary_tables_of_other_servers(cluster):
+    a = cluster.a
+    table = a.home / "#sql-temptable-1-1-1.MAD"
+    table.touch()
+    cluster.chown(table)
+    a.options.append("thread-handling=absent")  # The member's own server would delete it too.
+    a.start()
+    wait_for((a.data / "coord.database").exists)
+    assert table.exists()

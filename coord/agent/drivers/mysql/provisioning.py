@@ -159,6 +159,9 @@ class Provisioner(ABC):
             and name not in (*DIRECTORIES, "innodb-redo-log-capacity")
             and not (name.startswith("innodb") and "/" in value)
         }
+        # At its start, MariaDB deletes the temporary tables of any other server in `tmpdir`.
+        if ":" not in str(staging.scratch):  # It separates several directories.
+            shared.setdefault("tmpdir", str(staging.scratch))
         write_private(staging.scratch / "my.cnf", option_file(shared), self._settings)
         return staging
 
