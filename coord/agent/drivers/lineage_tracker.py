@@ -33,6 +33,8 @@ ANSWER_MS: Final = 15_000
 """How long a peer's answer stays valid, unless the record proves that no primary opened since."""
 RESTART_MS: Final = 5000
 """How long a group's first primary waits for the answer of a member that has data."""
+DEMOTED_MS: Final = 15_000
+"""How long a successor waits for the server of the old primary, whose agent runs."""
 REFRESH_MS: Final = 900
 """The least time between two writes that change only the position."""
 
@@ -141,7 +143,10 @@ class LineageTracker:
         self._answers.clear()
         if self._target is None or not primary.contains(self._target):
             self._target = primary
-        self.verified |= own.contains(self._target)
+        self._verify(own)
+
+    def _verify(self, own: History) -> None:
+        self.verified |= self._target is not None and own.contains(self._target)
         if self.verified:
             continuity.mark(self._directory)
 
@@ -173,6 +178,8 @@ class LineageTracker:
         self, own: History, group_state: GroupState, term: int, without: tuple[str, ...]
     ) -> PromotionDecision:
         record = group_state.record
+        if not self.verified:  # It may have caught up since the primary last answered.
+            self._verify(own)
         me = replace(
             self._me,
             history=own,
@@ -228,8 +235,31 @@ class LineageTracker:
         finally:
             for task in tasks:
                 task.cancel()
+        if term:
+            await self._await_old_primary(me, group_state, peers)
         self.peers, self._compared = peers, True
         return lineage.promotion(me, record, peers)
+
+    async def _await_old_primary(
+        self, me: PromotionCandidate, group_state: GroupState, peers: dict[str, History | None]
+    ) -> None:
+        """A demoted primary restarts its server. If only its answer is missing, as in a switchover
+        while a standby is down, a refusal would hand the role back to it."""
+        record, name = group_state.record, group_state.record.primary
+        until_ms = self._clock.node_ms() + scaled(DEMOTED_MS)
+
+        def waits(answer: History | None) -> bool:
+            decision = lineage.promotion(me, record, {**peers, name: answer})
+            return decision.action is PromotionStep.WAIT
+
+        if peers.get(name, History()) is not None or not waits(None) or waits(me.history):
+            return
+        while peers[name] is None and self._clock.node_ms() < until_ms:
+            members = await self._group_record.client.members(me.group)
+            if not any(m.member == name and m.state == "live" for m in members):
+                return
+            await asyncio.sleep(OPTIONAL_PEER_S)
+            peers[name] = await self._read_history(name, group_state)
 
     async def _read_history(self, member: str, group_state: GroupState) -> History | None:
         """Falls back on an answer given since the last primary's term ended. A member that gives

@@ -9,12 +9,13 @@ import pytest
 from coord.agent.drivers.group_record import GroupRecord
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, PromotionStep
-from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
+from coord.agent.drivers.lineage_tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
 from coord.agent.drivers.settings import SynchronousMode
 from coord.api.v1 import admin_pb2, member_pb2
-from coord.core.commands import RaiseLevel
+from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
+from coord.core.state import Cause
 from coord.errors import Conflict
 from coord.system import SystemClock
 from tests.support.server.members import join, refusal
@@ -28,6 +29,7 @@ class Group:
 
     def __init__(self, env, directory):
         self.env, self.directory, self.servers = env, directory, {}
+        self.reads = self.silent_reads = 0
 
     async def start(self, level=3):
         self.env.node.apply(RaiseLevel(level=level))
@@ -59,12 +61,15 @@ class Group:
             bootstrap_command=(),
         )
         self.client = GroupRecord(identity, SystemClock())
-        clock = self.env.node.clock
+        now = self.env.node.clock.member_ms
+        # Time passes for a tracker that waits for a server.
+        clock = SimpleNamespace(member_ms=now, node_ms=lambda: now() + self.reads * DEMOTED_MS // 2)
         return LineageTracker(identity, self.client, clock, settings, Acks.ANY, self.read)
 
     async def read(self, address):
         await asyncio.sleep(0)
-        return self.servers.get(address[0])
+        self.reads += 1
+        return self.servers.get(address[0]) if self.reads > self.silent_reads else None
 
 
 async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path):
@@ -160,6 +165,39 @@ async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_pat
         assert await tracker.objection(gtid("0-1-8")) == ""
         group.servers["a"] = gtid("0-1-9")
         assert (await tracker.promotion(gtid("0-1-8"), group.term)).source == "a"
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+async def test_a_standby_that_caught_up_just_before_the_failure_is_trusted(
+    serving, tmp_path, replaced
+):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        tracker = group.tracker("b")
+        tracker.observe(gtid("0-1-5"), gtid("0-1-8"))
+        if replaced:
+            tracker.reset()
+        decision = await tracker.promotion(gtid("0-1-9"), group.term)
+        assert decision.action is (PromotionStep.WAIT if replaced else PromotionStep.PROMOTE)
+
+
+@pytest.mark.parametrize(
+    ("agent_runs", "silent_reads", "reads", "step"),
+    [(True, 1, 2, "PROMOTE"), (True, 99, 3, "WAIT"), (False, 1, 1, "WAIT")],
+)
+async def test_a_successor_waits_for_the_server_of_the_old_primary_while_its_agent_runs(
+    serving, tmp_path, agent_runs, silent_reads, reads, step
+):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        old = env.node.state.owner_of("g").handle
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        if not agent_runs:
+            env.node.apply(Transfer(endings=(Ending(handle=old, cause=Cause.CLOSED),)))
+        group.servers["a"], group.silent_reads = gtid("0-1-5"), silent_reads
+        decision = await group.tracker("b").promotion(gtid("0-1-5"), group.term)
+        assert (decision.action.name, group.reads) == (step, reads)
 
 
 async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
