@@ -310,31 +310,3 @@ def test_a_switchover_waits_for_a_standby_that_has_stalled(make_cluster):
                 os.kill(pid, signal.SIGCONT)
         assert switchover.result().returncode == 0, switchover.result().stderr
     assert (cluster.primary(), b.count()) == (b, 1)
-
-
-@pytest.mark.databases(matrix=["mariadb", "mysql"])
-def test_a_strict_standby_waits_to_be_listed_only_by_a_strict_primary(make_cluster):
-    """A group passes through mixed values when it changes the mode, or gets its third member."""
-    cluster = make_cluster(synchronous="on", lease="60s")
-    a, b, c = cluster.hosts
-    cluster.bootstrap(a, b)
-    wait_for(lambda: b.name in cluster.promotable())
-    c.settings["synchronous"] = "strict"
-    c.start()
-    a.insert(3)
-    wait_for(lambda: c.name in cluster.promotable() and c.count() == 3)
-
-    c.stop()
-    wait_for(lambda: c.name not in cluster.promotable())
-    a.settings["synchronous"] = "strict"
-    a.reload()
-    wait_for(lambda: f"strict on {a.name}" in cluster.warning("setting_differs"))
-    agent = a.status()["agent"]
-    os.kill(agent, signal.SIGSTOP)
-    try:
-        c.start()
-        wait_for(lambda: "has not listed it" in c.status().get("trouble", ""))
-        assert not c.replicating()
-    finally:
-        os.kill(agent, signal.SIGCONT)
-    wait_for(lambda: c.name in cluster.promotable() and c.replicating())

@@ -34,6 +34,8 @@ LOGIN_POLL_S = 0.2
 """For checks that log in to a server, which takes CPU from the servers that they wait for."""
 MEMORY = "/dev/shm"
 """Data is kept here when fsync is off, which is faster."""
+LINES = 40
+"""How much of each agent's log an error carries."""
 PASSWORD = "only-for-this-example"
 
 Found = TypeVar("Found")
@@ -79,6 +81,7 @@ class DatabaseGroup(ABC):
             stack.callback(shutil.rmtree, self.folder, ignore_errors=True)
             await stack.enter_async_context(self.cluster)
             stack.push_async_callback(self._close)
+            stack.push(self._add_logs)
             for name in self.members:
                 await self.start(name)
             await self.wait_until_healthy()
@@ -91,7 +94,13 @@ class DatabaseGroup(ABC):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._stack.aclose()
+        await self._stack.__aexit__(kind, error, trace)
+
+    def _add_logs(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        """The logs are about to be deleted, and a timeout alone does not tell its cause."""
+        if error is not None:
+            for name in self.agents:
+                error.add_note("\n".join((f"==== {name}", *self.log(name).splitlines()[-LINES:])))
 
     def tables(self, name: str) -> Tables:
         """Return the member's agent.toml."""

@@ -54,6 +54,10 @@ class Flag(StrEnum):
     ACK_COUNT = "coord.ackcount"
     """The agent sets how many standbys a MySQL commit waits for. The primary's monitor sets it, and
     clears it once it has reset the number after `synchronous_count` was removed."""
+    UNLISTED = "coord.unlisted"
+    """Standbys that are not listed as promotable may replicate from this MariaDB or MySQL server. A
+    primary without `strict` sets it, and a clone keeps it. A primary with `strict` clears it once
+    it has listed them."""
     INCOMPLETE = "coord.empty"
     """A MariaDB clone is unfinished. Only earlier releases set it, and the next clone clears it."""
     DIVERGED = "coord.astray"

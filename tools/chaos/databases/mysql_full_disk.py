@@ -10,13 +10,22 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import grpc.aio
+
+from coord.api.v1.admin_pb2 import PauseRequest, ResumeRequest
+from coord.api.v1.admin_pb2_grpc import AdminServiceStub
 from tools.chaos.network import run
-from tools.harness.group import MEMORY
+from tools.harness.group import MEMORY, until
 from tools.harness.mysql import MariaDbGroup, MysqlGroup, MysqlPaymentClient
-from tools.harness.servers import Tables
+from tools.harness.servers import GROUP, Tables
 
 DISK = "100m"
 BLOCK = 1 << 20
+STUCK_S = 2.5
+"""How long the primary keeps its role while a commit cannot be logged. Its agent records its
+position twice in that time."""
+TIMEOUT_S = 100
+"""Less than a test's, so that the agents' logs are printed."""
 
 
 class Pair(MariaDbGroup):
@@ -46,14 +55,22 @@ class MysqlPair(Pair, MysqlGroup):
 async def main(group_type: type[Pair]) -> None:
     run("ip", "link", "set", "lo", "up")
     run("mount", "-t", "tmpfs", "none", MEMORY)
-    async with group_type(synchronous="strict", fsync=False, nodes=1) as pair:
+    async with (
+        asyncio.timeout(TIMEOUT_S),
+        group_type(synchronous="strict", fsync=False, nodes=1) as pair,
+        grpc.aio.insecure_channel(pair.cluster.endpoints[0]) as channel,
+    ):
         client = MysqlPaymentClient(pair)
         await client.wait_for_payment()
         first = await pair.wait_until_healthy()
+        await AdminServiceStub(channel).Pause(PauseRequest(group=GROUP))
         ballast = pair.disk(first) / "ballast"
         with ballast.open("wb", buffering=0) as file, suppress(OSError):
             while True:
                 file.write(bytes(BLOCK))
+        await until(lambda: asyncio.to_thread(lambda: "Disk is full" in pair.log(first)))
+        await asyncio.sleep(STUCK_S)
+        await AdminServiceStub(channel).Resume(ResumeRequest(group=GROUP))
         await pair.primary(other_than=first)
         ballast.unlink()
         # Commits wait for a standby, which is the old primary once it has free space.

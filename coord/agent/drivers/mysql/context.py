@@ -33,8 +33,8 @@ class Source(NamedTuple):
     state: ServerState
     is_nearby: bool = False
     """`synchronous_regions` keeps this member from confirming its commits."""
-    lists_connected: bool = False
-    """It has `synchronous = "on"`. Only a strict standby that is not listed finds that out."""
+    synchronous: str = ""
+    """Its setting, as it has reported it. Empty if this member is listed, or never confirms."""
 
 
 class Context:
@@ -125,13 +125,13 @@ class Context:
             promoted = group_state.record.term == primary.term
         else:
             promoted = state.writable or state.term == primary.term
-        is_nearby = lists_connected = False
+        is_nearby, synchronous = False, ""
         if self.settings.synchronous_regions:
             is_nearby = await self.group_record.is_nearby(primary.member, self.member)
         unlisted = not (self.member in group_state.promotable or self.settings.nosync or is_nearby)
-        if unlisted and self.settings.synchronous_mode == SynchronousMode.STRICT:
-            lists_connected = await self.group_record.synchronous_of(primary.member) == "on"
-        source = Source(primary.address, primary.term, state, is_nearby, lists_connected)
+        if unlisted and self.settings.synchronous_mode != SynchronousMode.OFF:
+            synchronous = await self.group_record.synchronous_of(primary.member)
+        source = Source(primary.address, primary.term, state, is_nearby, synchronous)
         return source if promoted else None
 
 

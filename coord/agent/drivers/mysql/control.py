@@ -78,6 +78,10 @@ class ReplicationControl(ABC):
     async def stop_writers(self) -> None:
         """End what can still write to a server that has been made read-only."""
 
+    async def has_committed(self) -> bool:
+        """Whether all that an earlier `read` of this primary showed as applied is committed."""
+        return True
+
     async def forget(self, errant: History) -> bool:
         """Remove these transactions from the server's history. False: that is not possible."""
         return False

@@ -102,6 +102,15 @@ class MariadbControl(ReplicationControl):
             ack_enabled=bool(row["acks"]),
         )
 
+    async def has_committed(self) -> bool:
+        """A transaction gets its GTID before it is logged, and a full or hung disk can keep it
+        from ever being logged. SHOW MASTER STATUS waits until the log is written and synced. It has
+        no timeout, because each one would leave another session waiting."""
+        _, status = await self.server.query_each(
+            "SHOW MASTER STATUS", SEMISYNC_STATUS, timeout_s=None
+        )
+        return not with_status(status).waiting
+
     async def change_source(self, endpoint: str) -> None:
         await self._accept_own_transactions(endpoint)
         await self.execute("STOP SLAVE")

@@ -10,6 +10,7 @@ in an order that is safe if it is interrupted:
 import asyncio
 import logging
 import signal
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -63,7 +64,8 @@ class PrimaryMonitor:
         self._stalls = StallTimer()
         self._lost_acks = LostAcks(context.address)
         self._confirmed = History()
-        """The previous cycle's position, which is on disk by the time it is recorded."""
+        """What is known to be committed, or to be on a promotable standby."""
+        self._confirming: asyncio.Task[None] | None = None
 
     def replication(self) -> Replication:
         closed = self._server.marked(Flag.CLOSED)
@@ -116,21 +118,10 @@ class PrimaryMonitor:
     async def _record(self, group_state: GroupState, *, resumed: bool) -> None:
         context, role_context = self._context, self._role_context
         self._peers = await context.peers()
-        if group_state.record.primary == context.member:
-            names = set(group_state.promotable)  # Its standbys reconnect by themselves.
-        elif resumed or (
-            not group_state.promotable and self._synchronous_mode == SynchronousMode.STRICT
-        ):
-            names = set(self._peers)  # Older agents kept no list.
-        else:
-            names = {
-                name
-                for name, address in self._peers.items()
-                if context.tracker.peers.get(name)
-                and (state := context.peer_states.get(address))
-                and eligible(self._synchronous_mode, state)
-            }
-        names &= self._peers.keys()
+        strict = self._synchronous_mode == SynchronousMode.STRICT
+        names = self._first_list(group_state, resumed=resumed) & self._peers.keys()
+        if not strict:
+            self._server.mark(Flag.UNLISTED)
         promotable = Promotable(self._synchronous_mode, context.address, names, context.now())
         own = await self._control.read()
         await context.tracker.open(
@@ -141,11 +132,34 @@ class PrimaryMonitor:
             promotable=(context.member, *promotable.listed),
             writer=own.writer,
         )
+        if strict:
+            self._server.mark(Flag.UNLISTED, on=False)
         self._promotable = promotable
         if (count := context.settings.synchronous_count) and isinstance(context.settings, Mysql):
             self._server.mark(Flag.ACK_COUNT)
             self._acks = ack_count.AckCount(count, context.address, names, context.now())
         self._set_recorded(promotable.listed)
+
+    def _first_list(self, group_state: GroupState, *, resumed: bool) -> set[str]:
+        """The standbys to start with. A server reconnects to its source by itself, even after the
+        role has moved away and back, so `strict` includes all that may still do so."""
+        context, record, answers = self._context, group_state.record, self._context.tracker.peers
+        strict = self._synchronous_mode == SynchronousMode.STRICT
+        others = self._peers.keys() - {record.primary}
+        unlisted = others if strict and self._server.marked(Flag.UNLISTED) else set()
+        if record.primary == context.member:
+            return {*group_state.promotable, *unlisted}
+        if resumed or (strict and not group_state.promotable):
+            return set(self._peers)  # Older agents kept no list.
+        names = {
+            name
+            for name, address in self._peers.items()
+            if answers.get(name)
+            and (state := context.peer_states.get(address))
+            and eligible(self._synchronous_mode, state)
+        }
+        earlier = {*group_state.promotable[1:], *unlisted} if strict else set()
+        return names | {name for name in earlier if answers.get(name) is None}
 
     def _set_recorded(self, listed: tuple[str, ...]) -> None:
         self._recorded = listed
@@ -165,8 +179,8 @@ class PrimaryMonitor:
                 jobs.append(MariadbCancellations(self._context).run())
             await asyncio.gather(*jobs)
         finally:
-            for probe in self._probes.values():
-                probe.cancel()
+            for task in filter(None, (*self._probes.values(), self._confirming)):
+                task.cancel()
 
     async def _cycle(self) -> None:
         context, control = self._context, self._control
@@ -198,12 +212,19 @@ class PrimaryMonitor:
             if received and position.contains(received):
                 self._confirmed |= received
         await context.tracker.refresh(position, self._confirmed)
-        if not own.waiting:
-            self._confirmed = own.applied
+        idle = self._confirming is None or self._confirming.done()
+        if idle and not own.waiting and not self._confirmed.contains(own.applied):
+            self._confirming = asyncio.create_task(self._confirm(own.applied))
         if self._control.commits_block_clones and self._synchronous_mode == SynchronousMode.STRICT:
             await self._allow_first_clone(own)
         if not context.group_record.failsafe.offline:
             self._peers = await context.peers()
+
+    async def _confirm(self, applied: History) -> None:
+        """Runs beside the cycle, because it takes as long as the disk does."""
+        with suppress(CoordError):
+            if await self._control.has_committed():
+                self._confirmed |= applied
 
     async def _repeat_lost_ack(
         self, own: ServerState, standbys: dict[str, ServerState | None]
@@ -238,13 +259,13 @@ class PrimaryMonitor:
 
     async def _change_list(self, listed: tuple[str, ...]) -> None:
         """Unless the list only grows, earlier commits may be on none of its standbys, so the record
-        requires a successor to have them."""
+        requires a successor to have them. With an empty list, there is no successor."""
         before = self._recorded
         grows = before is not None and self._waits() and set(before) <= set(listed)
         self._recorded = None
         own = await self._verify()
         promotable = (self._context.member, *listed)
-        confirmed = None if grows else own.applied
+        confirmed = None if grows or not listed else own.applied
         await self._context.tracker.refresh(own.history, confirmed, promotable=promotable)
         self._set_recorded(listed)
         await self._verify()

@@ -358,8 +358,8 @@ class StandbyMonitor:
             await control.enforce({control.ack_variable: int(acks)})
         # Only a strict primary lists a standby before it connects. One that commits alone is not.
         commits_alone = source.state.writable and not source.state.semisync
-        expected = self._listed or commits_alone or source.lists_connected
-        if acks and settings.synchronous_mode == SynchronousMode.STRICT and not expected:
+        mode = source.synchronous or settings.synchronous_mode.name.lower()
+        if acks and mode == "strict" and not (self._listed or commits_alone):
             self._waiting = "the primary has not listed it yet; can its agent reach this server?"
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")

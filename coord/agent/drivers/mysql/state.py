@@ -115,7 +115,7 @@ class ReplicaStatus:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerState:
     applied: History = field(default_factory=History)
-    """On a MariaDB primary this includes commits that still wait for a standby."""
+    """On a MariaDB primary this includes commits that still wait for the disk or a standby."""
     history: History | None = None
     """All that is on disk, applied or not. None: not known yet. Empty: it cannot be read."""
     writer: str = ""
