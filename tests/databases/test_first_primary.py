@@ -102,6 +102,7 @@ def test_creating_a_database_spares_the_temporary_tables_of_other_servers(cluste
     table = a.home / "#sql-temptable-1-1-1.MAD"
     table.touch()
     cluster.chown(table)
+    a.options.append(f"tmpdir={a.home}")
     a.options.append("thread-handling=absent")  # The member's own server would delete it too.
     a.start()
     wait_for((a.data / "coord.database").exists)

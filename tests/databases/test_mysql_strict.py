@@ -120,3 +120,12 @@ def test_a_standby_waits_to_be_listed_only_by_a_strict_primary(make_cluster, mod
         wait_for(lambda: c.replicating() or "has not listed it" in c.status().get("trouble", ""))
         assert not c.replicating()
     wait_for(lambda: c.name in cluster.promotable() and c.replicating())
+
+
+def test_a_clone_keeps_the_flag_of_a_former_primary_without_strict(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    switch_over(cluster, b, a)
+    assert a.agent("reinit", "--yes").returncode == 0
+    wait_for(lambda: "copying the data of" in a.log() and a.replicating())
+    assert (a.data / "coord.unlisted").exists()

@@ -56,8 +56,8 @@ class Flag(StrEnum):
     clears it once it has reset the number after `synchronous_count` was removed."""
     UNLISTED = "coord.unlisted"
     """Standbys that are not listed as promotable may replicate from this MariaDB or MySQL server. A
-    primary without `strict` sets it, and a clone keeps it. A primary with `strict` clears it once
-    it has listed them."""
+    primary without `strict` sets it, and so does its standby with `strict`. A clone keeps it. A
+    primary with `strict` clears it once it has listed them."""
     INCOMPLETE = "coord.empty"
     """A MariaDB clone is unfinished. Only earlier releases set it, and the next clone clears it."""
     DIVERGED = "coord.astray"

@@ -76,6 +76,8 @@ class LineageTracker:
         self._compared = False
         self._answers: dict[str, tuple[History, int, MemberMs]] = {}
         """Member -> its last answer, the recorded term then, and the time."""
+        self._awaited = (0, 0.0)
+        """The last term in which it waited for the old primary, and until when."""
         self._writing = asyncio.Lock()
         self._slot, self._data = 0, ""
         self._record = LineageRecord()
@@ -235,18 +237,21 @@ class LineageTracker:
         finally:
             for task in tasks:
                 task.cancel()
-        if term:
-            await self._await_old_primary(me, group_state, peers)
+        if term and me.verified:  # Otherwise another member may need no such answer.
+            await self._await_old_primary(me, group_state, peers, term)
         self.peers, self._compared = peers, True
         return lineage.promotion(me, record, peers)
 
     async def _await_old_primary(
-        self, me: PromotionCandidate, group_state: GroupState, peers: dict[str, History | None]
+        self,
+        me: PromotionCandidate,
+        group_state: GroupState,
+        peers: dict[str, History | None],
+        term: int,
     ) -> None:
         """A demoted primary restarts its server. If only its answer is missing, as in a switchover
         while a standby is down, a refusal would hand the role back to it."""
         record, name = group_state.record, group_state.record.primary
-        until_ms = self._clock.node_ms() + scaled(DEMOTED_MS)
 
         def waits(answer: History | None) -> bool:
             decision = lineage.promotion(me, record, {**peers, name: answer})
@@ -254,7 +259,9 @@ class LineageTracker:
 
         if peers.get(name, History()) is not None or not waits(None) or waits(me.history):
             return
-        while peers[name] is None and self._clock.node_ms() < until_ms:
+        if self._awaited[0] != term:
+            self._awaited = (term, self._clock.node_ms() + scaled(DEMOTED_MS))
+        while peers[name] is None and self._clock.node_ms() < self._awaited[1]:
             members = await self._group_record.client.members(me.group)
             if not any(m.member == name and m.state == "live" for m in members):
                 return

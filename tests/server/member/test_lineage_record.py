@@ -31,14 +31,14 @@ class Group:
         self.env, self.directory, self.servers = env, directory, {}
         self.reads = self.silent_reads = 0
 
-    async def start(self, level=3):
+    async def start(self, level=3, names=BOTH):
         self.env.node.apply(RaiseLevel(level=level))
         self.env.node.create("g")
         self.members = []
-        for name in "ab":
+        for name in names:
             self.members += await join(self.env, "g", name, address=f"{name}:1", capacity=1)
         self.primary = self.tracker("a")
-        await self.primary.open(0, self.term, "db", gtid("0-1-5"), promotable=BOTH, writer="1")
+        await self.primary.open(0, self.term, "db", gtid("0-1-5"), promotable=names, writer="1")
         return self
 
     @property
@@ -183,20 +183,25 @@ async def test_a_standby_that_caught_up_just_before_the_failure_is_trusted(
 
 
 @pytest.mark.parametrize(
-    ("agent_runs", "silent_reads", "reads", "step"),
-    [(True, 1, 2, "PROMOTE"), (True, 99, 3, "WAIT"), (False, 1, 1, "WAIT")],
+    ("situation", "reads", "step"),
+    [("restart", 3, "PROMOTE"), ("failure", 4, "WAIT"), ("left", 2, "WAIT"), ("reboot", 2, "WAIT")],
 )
 async def test_a_successor_waits_for_the_server_of_the_old_primary_while_its_agent_runs(
-    serving, tmp_path, agent_runs, silent_reads, reads, step
+    serving, tmp_path, situation, reads, step
 ):
+    """c is down. "reboot" is b's, and the other situations are a's."""
     async with serving() as env:
-        group = await Group(env, tmp_path).start()
-        old = env.node.state.owner_of("g").handle
+        group = await Group(env, tmp_path).start(names=("a", "b", "c"))
+        old, own = env.node.state.owner_of("g").handle, gtid("0-1-5")
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
-        if not agent_runs:
+        tracker = group.tracker("b")
+        if situation != "reboot":
+            tracker.observe(own, own)
+        if situation == "left":
             env.node.apply(Transfer(endings=(Ending(handle=old, cause=Cause.CLOSED),)))
-        group.servers["a"], group.silent_reads = gtid("0-1-5"), silent_reads
-        decision = await group.tracker("b").promotion(gtid("0-1-5"), group.term)
+        if situation != "failure":
+            group.servers["a"], group.silent_reads = own, 2
+        decision = await tracker.promotion(own, group.term)
         assert (decision.action.name, group.reads) == (step, reads)
 
 

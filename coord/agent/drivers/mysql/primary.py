@@ -21,7 +21,7 @@ from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql import ack_count
 from coord.agent.drivers.mysql.commit_waits import MariadbCancellations
 from coord.agent.drivers.mysql.context import Context, repeat
-from coord.agent.drivers.mysql.control import POLL_S
+from coord.agent.drivers.mysql.control import POLL_S, READ_TIMEOUT_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
 from coord.agent.drivers.mysql.lost_acks import LostAcks
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
@@ -34,6 +34,7 @@ from coord.agent.drivers.settings import (
 )
 from coord.agent.drivers.stalls import STANDBY_STALLED, StallTimer
 from coord.core.replication import Replication, ReplicationState, SyncMode
+from coord.core.state import UNKNOWN_HEIRS
 from coord.errors import CoordError, Unavailable
 from coord.system.timeouts import scaled
 
@@ -128,7 +129,7 @@ class PrimaryMonitor:
             role_context.slot,
             role_context.term,
             self._server.name(),
-            own.applied,
+            await self._logged(own) if resumed else own.applied,
             promotable=(context.member, *promotable.listed),
             writer=own.writer,
         )
@@ -137,7 +138,8 @@ class PrimaryMonitor:
         self._promotable = promotable
         if (count := context.settings.synchronous_count) and isinstance(context.settings, Mysql):
             self._server.mark(Flag.ACK_COUNT)
-            self._acks = ack_count.AckCount(count, context.address, names, context.now())
+            silent = {name for name, answer in context.tracker.peers.items() if answer is None}
+            self._acks = ack_count.AckCount(count, context.address, names - silent, context.now())
         self._set_recorded(promotable.listed)
 
     def _first_list(self, group_state: GroupState, *, resumed: bool) -> set[str]:
@@ -149,8 +151,8 @@ class PrimaryMonitor:
         unlisted = others if strict and self._server.marked(Flag.UNLISTED) else set()
         if record.primary == context.member:
             return {*group_state.promotable, *unlisted}
-        if resumed or (strict and not group_state.promotable):
-            return set(self._peers)  # Older agents kept no list.
+        if resumed or (strict and group_state.promotable in ((), UNKNOWN_HEIRS)):
+            return set(self._peers)  # Older agents kept no list, and a restore loses it.
         names = {
             name
             for name, address in self._peers.items()
@@ -226,6 +228,21 @@ class PrimaryMonitor:
             if await self._control.has_committed():
                 self._confirmed |= applied
 
+    async def _logged(self, own: ServerState) -> History:
+        """Return `own.applied` once it would survive a crash. No member could otherwise be
+        promoted after it has been recorded. Waiting commits may block that check, and then it is
+        skipped: only a new list can end their wait."""
+        if not own.waiting:
+            try:
+                async with asyncio.timeout(scaled(READ_TIMEOUT_S)):
+                    if self._confirming:
+                        await asyncio.wait([self._confirming])
+                    self._confirming = asyncio.create_task(self._confirm(own.applied))
+                    await asyncio.wait([self._confirming])
+            except TimeoutError:
+                raise Unavailable("a write to the binary log does not end") from None
+        return own.applied
+
     async def _repeat_lost_ack(
         self, own: ServerState, standbys: dict[str, ServerState | None]
     ) -> None:
@@ -259,13 +276,14 @@ class PrimaryMonitor:
 
     async def _change_list(self, listed: tuple[str, ...]) -> None:
         """Unless the list only grows, earlier commits may be on none of its standbys, so the record
-        requires a successor to have them. With an empty list, there is no successor."""
+        requires a successor to have them. A primary that goes on alone has no successor."""
         before = self._recorded
         grows = before is not None and self._waits() and set(before) <= set(listed)
         self._recorded = None
         own = await self._verify()
         promotable = (self._context.member, *listed)
-        confirmed = None if grows or not listed else own.applied
+        alone = not listed and self._synchronous_mode != SynchronousMode.STRICT
+        confirmed = None if grows or alone else await self._logged(own)
         await self._context.tracker.refresh(own.history, confirmed, promotable=promotable)
         self._set_recorded(listed)
         await self._verify()

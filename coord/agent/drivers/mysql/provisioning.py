@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from coord.agent.drivers.data_directory import MYSQL, DataDirectory, run_tool
+from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.mysql.configuration import (
     NAME,
     NEW_MARIADB,
@@ -74,6 +75,8 @@ class Provisioner(ABC):
         self._configuration = configuration
         self._directory = directory
         self._processes = processes
+        self._unlisted = False
+        """The replaced data had that flag. A failed clone may have deleted them."""
         connections = Connections(settings)
         self._query, self._password = connections.query, connections.passwords.of
 
@@ -115,17 +118,21 @@ class Provisioner(ABC):
         (row,) = await self._query(
             source, "SELECT SUM(data_length + index_length) AS size FROM information_schema.tables"
         )
+        self._unlisted |= (self._settings.data / Flag.UNLISTED).exists()
         staging = await self._stage(inherited, int(row["size"] or 0), expendable=expendable)
         try:
             if self._settings.clone_command:
                 await self._restore(staging, source, name)
             else:
                 await self._copy(staging, source)
+            if self._unlisted:
+                write_private(staging.data / Flag.UNLISTED, "", self._settings)
             await self._complete(staging, name)
         except Exception:
             await self._directory.discard_staged()
             raise
         await self._directory.install(reason, expendable=expendable)
+        self._unlisted = False
 
     async def _initialize(self, staging: Staging, target: Path) -> None:
         await self._run(*self.initialize_command(self._settings, staging.defaults_file, target))
@@ -161,7 +168,7 @@ class Provisioner(ABC):
         }
         # At its start, MariaDB deletes the temporary tables of any other server in `tmpdir`.
         if ":" not in str(staging.scratch):  # It separates several directories.
-            shared.setdefault("tmpdir", str(staging.scratch))
+            shared["tmpdir"] = str(staging.scratch)
         write_private(staging.scratch / "my.cnf", option_file(shared), self._settings)
         return staging
 

@@ -55,6 +55,8 @@ class StandbyMonitor:
         self._term = 0
         """The term in which replication was last started."""
         self._listed = False
+        self._strict_term = 0
+        """The term whose primary was last seen to be strict. Without nodes, nothing tells."""
         self._lag: int | None = None
         self._source_progress = 0
         """The primary's position when `_lag` was computed."""
@@ -356,10 +358,7 @@ class StandbyMonitor:
             # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its
             # last commits after a crash, acknowledged or not (MDEV-33465).
             await control.enforce({control.ack_variable: int(acks)})
-        # Only a strict primary lists a standby before it connects. One that commits alone is not.
-        commits_alone = source.state.writable and not source.state.semisync
-        mode = source.synchronous or settings.synchronous_mode.name.lower()
-        if acks and mode == "strict" and not (self._listed or commits_alone):
+        if acks and not self._listed and self._lists_first(source):
             self._waiting = "the primary has not listed it yet; can its agent reach this server?"
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
@@ -399,6 +398,18 @@ class StandbyMonitor:
             context.set_objection(self._defect(own))
             if replica.connected and (self._listed or not eligible(settings.synchronous_mode, own)):
                 self.following.set()
+
+    def _lists_first(self, source: Source) -> bool:
+        """Whether the primary is strict, and so lists a standby before it connects."""
+        is_strict = self._context.settings.synchronous_mode == SynchronousMode.STRICT
+        commits_alone = source.state.writable and not source.state.semisync
+        if commits_alone or source.synchronous not in ("", "strict"):
+            self._strict_term = 0
+            if is_strict:  # That primary may drop standbys whose source is still this server.
+                self._context.server.mark(Flag.UNLISTED)
+        elif source.synchronous or is_strict:
+            self._strict_term = source.term
+        return self._strict_term == source.term
 
     def _started(self, source: Source) -> None:
         if not self.following.is_set():

@@ -167,7 +167,6 @@ class Startup:
         context, name, reason = self._context, self._group_state.data, self._clone_reason
         log.info("copying the data of %s", self._source)
         context.tracker.reset()
-        unlisted = self._server.marked(Flag.UNLISTED)
         try:
             await self._server.clone(self._source, name, reason=reason, expendable=expendable)
         except CoordError as error:
@@ -179,5 +178,4 @@ class Startup:
             self._backoff_ms = min(2 * self._backoff_ms, MAX_BACKOFF_MS)
             await self._server.prepare()
             raise RetryLater(self._failure) from None
-        self._server.mark(Flag.UNLISTED, on=unlisted)
         self._failure, self._backoff_ms = "", FIRST_BACKOFF_MS
