@@ -1,5 +1,6 @@
-"""Network partitions and full disks, with each database server in its own namespace."""
+"""Network partitions and full or failed disks, with each database server in its own namespace."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -33,10 +34,23 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
 
 @pytest.mark.needs("mariadb")
 def test_a_mariadb_primary_with_a_full_disk_fails_over_and_rejoins() -> None:
+    assert_nothing_is_lost()
+
+
+@pytest.mark.matrix
+@pytest.mark.databases("mariadb")
+@pytest.mark.usefixtures("make_cluster")  # It skips the test without that database.
+def test_a_primary_with_a_failed_disk_fails_over() -> None:
+    if not os.access("/dev/loop-control", os.W_OK):
+        pytest.skip("needs a loop device")
+    assert_nothing_is_lost("failed")
+
+
+def assert_nothing_is_lost(*arguments: str) -> None:
     try:
         prefix = build_namespace_prefix()
     except OSError as error:
         unavailable(f"cannot create namespaces: {error}")
-    program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk")
+    program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk", *arguments)
     done = subprocess.run((*prefix, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "lost 0\n", done.stderr

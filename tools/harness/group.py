@@ -35,7 +35,8 @@ LOGIN_POLL_S = 0.2
 MEMORY = "/dev/shm"
 """Data is kept here when fsync is off, which is faster."""
 LINES = 40
-"""How much of each agent's log an error carries."""
+"""How much of each agent's log an error carries. Repeated lines count once."""
+TIME_WIDTH = len("2026-01-01 00:00:00,000")
 PASSWORD = "only-for-this-example"
 
 Found = TypeVar("Found")
@@ -100,7 +101,8 @@ class DatabaseGroup(ABC):
         """The logs are about to be deleted, and a timeout alone does not tell its cause."""
         if error is not None:
             for name in self.agents:
-                error.add_note("\n".join((f"==== {name}", *self.log(name).splitlines()[-LINES:])))
+                distinct = {line[TIME_WIDTH:]: line for line in self.log(name).splitlines()}
+                error.add_note("\n".join((f"==== {name}", *list(distinct.values())[-LINES:])))
 
     def tables(self, name: str) -> Tables:
         """Return the member's agent.toml."""

@@ -1,11 +1,14 @@
 """Fill the disk with a MariaDB primary's binary log while a client writes, then free it.
 
+With the argument "failed" the disk fails for good instead, which needs a loop device and root.
 With the argument "mysql" it uses MySQL. Run it in private namespaces (see
 `tools.chaos.namespaces`). It prints the number of lost commits once the standby has taken over and
-both servers are healthy.
+a full disk's server is healthy again.
 """
 
 import asyncio
+import fcntl
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +24,9 @@ from tools.harness.servers import GROUP, Tables
 
 DISK = "100m"
 BLOCK = 1 << 20
+FAILS = "failed" in sys.argv
+EXT4_IOC_SHUTDOWN = 0x8004587D
+"""Every later write to the file system fails with EIO."""
 STUCK_S = 2.5
 """How long the primary keeps its role while a commit cannot be logged. Its agent records its
 position twice in that time."""
@@ -44,7 +50,12 @@ class Pair(MariaDbGroup):
     async def start(self, name: str) -> None:
         if not (disk := self.disk(name)).exists():
             disk.mkdir()
-            run("mount", "-t", "tmpfs", "-o", f"size={DISK},mode=777", "none", str(disk))
+            if FAILS:
+                run("mkfs.ext4", "-q", f"{disk}.img", DISK)
+                run("mount", "-o", "loop", f"{disk}.img", str(disk))
+            else:
+                run("mount", "-t", "tmpfs", "-o", f"size={DISK}", "none", str(disk))
+            disk.chmod(0o777)
         await super().start(name)
 
 
@@ -65,17 +76,22 @@ async def main(group_type: type[Pair]) -> None:
         first = await pair.wait_until_healthy()
         await AdminServiceStub(channel).Pause(PauseRequest(group=GROUP))
         ballast = pair.disk(first) / "ballast"
-        with ballast.open("wb", buffering=0) as file, suppress(OSError):
-            while True:
-                file.write(bytes(BLOCK))
-        await until(lambda: asyncio.to_thread(lambda: "Disk is full" in pair.log(first)))
+        if FAILS:
+            fcntl.ioctl(os.open(pair.disk(first), os.O_RDONLY), EXT4_IOC_SHUTDOWN, bytes(4))
+        else:
+            with ballast.open("wb", buffering=0) as file, suppress(OSError):
+                while True:
+                    file.write(bytes(BLOCK))
+        message = "Input/output error" if FAILS else "Disk is full"
+        await until(lambda: asyncio.to_thread(lambda: message in pair.log(first)))
         await asyncio.sleep(STUCK_S)
         await AdminServiceStub(channel).Resume(ResumeRequest(group=GROUP))
         await pair.primary(other_than=first)
-        ballast.unlink()
-        # Commits wait for a standby, which is the old primary once it has free space.
-        await client.wait_for_payment()
-        await pair.wait_until_healthy()
+        if not FAILS:
+            ballast.unlink()
+            # Commits wait for a standby, which is the old primary once it has free space.
+            await client.wait_for_payment()
+            await pair.wait_until_healthy()
         print(f"lost {len(await client.lost())}")
 
 

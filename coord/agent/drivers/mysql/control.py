@@ -79,7 +79,8 @@ class ReplicationControl(ABC):
         """End what can still write to a server that has been made read-only."""
 
     async def has_committed(self) -> bool:
-        """Whether all that an earlier `read` of this primary showed as applied is committed."""
+        """Whether all that an earlier `read` of this primary showed as applied is committed.
+        False: it is on disk, but may wait for a standby."""
         return True
 
     async def forget(self, errant: History) -> bool:

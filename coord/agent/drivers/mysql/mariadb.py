@@ -29,6 +29,7 @@ from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
 from coord.agent.drivers.mysql.settings import Mariadb
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
+from coord.agent.drivers.volumes import why_unwritable
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
@@ -46,6 +47,7 @@ DISCONNECT_MS: Final = 2000
 BLOCK_COMMITS_S: Final = 2
 CHECKPOINT_S: Final = 15
 """The server's own limit, because closing the connection would not end a checkpoint."""
+LOG_BASE: Final = "SELECT @@log_bin_basename AS base"
 VARIABLES: Final = (
     "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
     "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
@@ -103,12 +105,15 @@ class MariadbControl(ReplicationControl):
         )
 
     async def has_committed(self) -> bool:
-        """A transaction gets its GTID before it is logged, and a full or hung disk can keep it
-        from ever being logged. SHOW MASTER STATUS waits until the log is written and synced. It has
-        no timeout, because each one would leave another session waiting."""
-        _, status = await self.server.query_each(
-            "SHOW MASTER STATUS", SEMISYNC_STATUS, timeout_s=None
+        """A transaction gets its GTID before it is logged, and keeps it if that hangs or fails.
+        SHOW MASTER STATUS waits until the log is written and synced. It has no timeout, because
+        each one would leave another session waiting. No variable tells of a failed write."""
+        _, status, (row,) = await self.server.query_each(
+            "SHOW MASTER STATUS", SEMISYNC_STATUS, LOG_BASE, timeout_s=None
         )
+        directory = (self.server.data / row["base"]).parent
+        if problem := await asyncio.to_thread(why_unwritable, directory, 0):
+            raise StorageError(problem)
         return not with_status(status).waiting
 
     async def change_source(self, endpoint: str) -> None:

@@ -10,7 +10,6 @@ in an order that is safe if it is interrupted:
 import asyncio
 import logging
 import signal
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -66,7 +65,7 @@ class PrimaryMonitor:
         self._lost_acks = LostAcks(context.address)
         self._confirmed = History()
         """What is known to be committed, or to be on a promotable standby."""
-        self._confirming: asyncio.Task[None] | None = None
+        self._confirming: asyncio.Task[str] | None = None
 
     def replication(self) -> Replication:
         closed = self._server.marked(Flag.CLOSED)
@@ -222,11 +221,15 @@ class PrimaryMonitor:
         if not context.group_record.failsafe.offline:
             self._peers = await context.peers()
 
-    async def _confirm(self, applied: History) -> None:
-        """Runs beside the cycle, because it takes as long as the disk does."""
-        with suppress(CoordError):
+    async def _confirm(self, applied: History) -> str:
+        """Runs beside the cycle, because it takes as long as the disk does. Returns why `applied`
+        may not be on disk, if so."""
+        try:
             if await self._control.has_committed():
                 self._confirmed |= applied
+        except CoordError as error:
+            return error.message
+        return ""
 
     async def _logged(self, own: ServerState) -> History:
         """Return `own.applied` once it would survive a crash. No member could otherwise be
@@ -238,9 +241,11 @@ class PrimaryMonitor:
                     if self._confirming:
                         await asyncio.wait([self._confirming])
                     self._confirming = asyncio.create_task(self._confirm(own.applied))
-                    await asyncio.wait([self._confirming])
+                    problem = await asyncio.shield(self._confirming)
             except TimeoutError:
-                raise Unavailable("a write to the binary log does not end") from None
+                problem = "a write to the binary log does not end"
+            if problem:
+                raise Unavailable(problem)
         return own.applied
 
     async def _repeat_lost_ack(

@@ -16,7 +16,7 @@ from coord.agent.drivers.mysql.standby import StandbyMonitor
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
 from coord.core.state import UNKNOWN_HEIRS
-from coord.errors import Unavailable
+from coord.errors import StorageError, Unavailable
 
 APPLIED = History.mariadb("0-1-9")
 ON, STRICT = SynchronousMode.ON, SynchronousMode.STRICT
@@ -60,6 +60,14 @@ async def test_a_stuck_write_delays_a_record_that_would_require_it(stuck):
 
     await primary._change_list(())
     stuck.tracker.refresh.assert_awaited_once_with(APPLIED, None, promotable=("db-a",))
+
+
+async def test_a_failed_disk_delays_a_record_that_would_require_its_writes():
+    context = member(ON)
+    context.control.has_committed.side_effect = StorageError("its disk cannot be written")
+    with pytest.raises(Unavailable, match="cannot be written"):
+        await PrimaryMonitor(context, Mock())._change_list(("db-b",))
+    assert context.tracker.mock_calls == []
 
 
 @pytest.mark.parametrize("waiting", [0, 1])
