@@ -38,6 +38,7 @@ def test_a_mariadb_primary_with_a_full_disk_fails_over_and_rejoins() -> None:
 
 
 @pytest.mark.matrix
+@pytest.mark.needs("ext4")
 @pytest.mark.databases("mariadb")
 @pytest.mark.usefixtures("make_cluster")  # It skips the test without that database.
 def test_a_primary_with_a_failed_disk_fails_over() -> None:

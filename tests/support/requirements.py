@@ -19,6 +19,7 @@ PROGRAMS = {
     "cc": ("cc", "gcc"),
     "chromium": ("chromium", "chromium"),
     "curl": ("curl", "curl"),
+    "ext4": ("mkfs.ext4", "e2fsprogs"),
     "haproxy": ("haproxy", "haproxy"),
     "ip": ("ip", "iproute2"),
     "java": ("java", "default-jre-headless"),
