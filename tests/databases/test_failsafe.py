@@ -32,6 +32,10 @@ def status(host):
     return wait_for(answer)
 
 
+def sync_route(host):
+    return "/quorum" if "synchronous_quorum" in host.cluster.settings else "/sync"
+
+
 def start(make_cluster, members, synchronous, lease="6s", **settings):
     cluster = make_cluster(synchronous=synchronous, failsafe="1h", lease=lease)
     cluster.settings |= settings
@@ -42,7 +46,7 @@ def start(make_cluster, members, synchronous, lease="6s", **settings):
     for host in hosts:
         wait_for(lambda host=host: f"{LOOPBACK}:" in (status(host)["failsafe_port"] or ""))
     if synchronous != "off":
-        wait_for(lambda: all(passes(host, "/sync") for host in hosts[1:]))
+        wait_for(lambda: all(passes(host, sync_route(host)) for host in hosts[1:]))
     return cluster, hosts
 
 
@@ -75,7 +79,7 @@ def check_service(primary, *standbys, synchronous=True):
     wait_for(lambda: status(primary)["replication"] == "primary")
     for standby in standbys:
         wait_for(lambda standby=standby: standby.count() == primary.count())
-        for path in ("/replica?lag=1MB", "/sync" if synchronous else "/async"):
+        for path in ("/replica?lag=1MB", sync_route(standby) if synchronous else "/async"):
             wait_for(lambda standby=standby, path=path: passes(standby, path), path, timeout=20)
         assert not passes(standby, "/primary")
 
