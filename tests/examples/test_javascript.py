@@ -420,7 +420,7 @@ async def test_further_paths_are_tried_within_the_lease(scripted, count):
         for node in nodes.all:
             node.acknowledges = False
         await eventually(lambda: len(nodes.streams) >= 3)
-        assert len({stream.peer for stream in nodes.streams[:3]}) == 3
+        assert len({stream.connection for stream in nodes.streams[:3]}) == 3
         assert len({stream.node for stream in nodes.streams[:3]}) == min(count, 3)
         stream = first
         while stream is not nodes.streams[1]:

@@ -13,7 +13,8 @@ from tools.polling import TIMEOUT_S
 class Stream:
     def __init__(self, node, context):
         self.node = node
-        self.peer = context.peer()
+        # Connections to different nodes can have the same source port.
+        self.connection = (context.peer(), node.endpoint)
         self.metadata = dict(context.invocation_metadata())
         self.outbox = asyncio.Queue()
 
