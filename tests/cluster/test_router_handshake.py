@@ -132,7 +132,7 @@ async def test_an_agent_stops_its_program_after_the_router_has_drained(group, tm
     agents = AgentGroup(tmp_path, group.cluster.endpoints, group.name)
     group.stack.push_async_callback(agents.close)
     group.stack.push_async_callback(group.leave)
-    first = await agents.agent("a", "")
+    first = await agents.agent("a", '[process]\nrun = "primary"\n')
     await first.until(role="primary")
     await group.slot("serving")
     await eventually(agents.has_output)
