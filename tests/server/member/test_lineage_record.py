@@ -189,17 +189,19 @@ async def test_a_standby_that_caught_up_just_before_the_failure_is_trusted(
 async def test_a_successor_waits_for_the_server_of_the_old_primary_while_its_agent_runs(
     serving, tmp_path, situation, reads, step
 ):
-    """c is down. "reboot" is b's, and the other situations are a's."""
+    """In "reboot", b has rebooted and c could take over. Otherwise c is down."""
     async with serving() as env:
         group = await Group(env, tmp_path).start(names=("a", "b", "c"))
         old, own = env.node.state.owner_of("g").handle, gtid("0-1-5")
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         tracker = group.tracker("b")
-        if situation != "reboot":
+        if situation == "reboot":
+            group.servers["c"] = own
+        else:
             tracker.observe(own, own)
         if situation == "left":
             env.node.apply(Transfer(endings=(Ending(handle=old, cause=Cause.CLOSED),)))
-        if situation != "failure":
+        if situation in ("restart", "left"):
             group.servers["a"], group.silent_reads = own, 2
         decision = await tracker.promotion(own, group.term)
         assert (decision.action.name, group.reads) == (step, reads)
