@@ -81,7 +81,12 @@ class Release:
         return cached
 
 
-RELEASES = (Release("fb46382", level=2), Release("86be2ee", level=5), Release("546d071", level=8))
+RELEASES = (
+    Release("fb46382", level=2),
+    Release("86be2ee", level=5),
+    Release("546d071", level=8),
+    Release("4e43bc5", level=11),
+)
 """Oldest first."""
 
 
