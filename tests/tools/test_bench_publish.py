@@ -8,8 +8,9 @@ import pytest
 from coord.errors import ConfigError
 from tools.bench.cases.all import prepare, run_part
 from tools.bench.programs import ROOT
-from tools.bench.publish.pages import PAGE, add_published, render
+from tools.bench.publish.pages import PAGE, add_published, fill_blocks, render
 from tools.bench.publish.parts import Part, load_records, save_record
+from tools.bench.publish.tables import TABLES
 from tools.bench.systems.etcd import install
 
 pytestmark = pytest.mark.slow
@@ -50,6 +51,30 @@ def test_a_repeated_part_leaves_the_others_with_their_commit_and_machine(checkou
     assert "| machine A | two cores |\n| machine B | four cores |" in text
     assert "| commit | `idle` | 2026-01-01 | abc | A |" in text
     assert "| idle | `idle` | 2026-01-01 | def | B |" in text
+
+
+def test_the_headline_counts_failures_for_one_event():
+    coord = {"postgres_sessions": {"switchover": {"failed": 60, "events": 20}}}
+    patroni = {"patroni": {"switchover": {"failed": 60, "events": 5}}}
+    table = TABLES["headline"](
+        {"callers-postgres-sessions": make_record(coord), "callers-patroni": make_record(patroni)}
+    )
+    assert "switchover | 3 requests | 12 requests | Patroni behind plain HAProxy |" in table
+    assert "host | not measured | not measured |" in table
+
+
+def test_the_sentence_on_lost_roles_takes_every_number_from_the_record():
+    faults = {"leader_killed": [{}, {}], "leader_frozen": [{}, {}]}
+    record = make_record({"members": 1200, "roles_lost": 7, "faults": faults})
+    sentence = TABLES["roles-lost"]({"recovery": record})
+    assert sentence == "In 4 faults of one node, 1,200 primaries lost 7 of their roles."
+
+
+def test_the_readme_shows_the_published_results():
+    records, readme = add_published({}), (ROOT / "README.md").read_text()
+    blocks = {name: format_table(records) for name, format_table in TABLES.items()}
+    assert fill_blocks(readme, blocks) == readme
+    assert "not measured" not in readme
 
 
 def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):

@@ -286,74 +286,50 @@ def format_parts(records: Records) -> str:
     return format_rows(lines)
 
 
-def format_callers_headline(records: Records) -> str:
-    """Leaves out transaction pooling, which is not a default."""
-
-    def cell(one: Result) -> str:
-        if not one:
-            return MISSING
-        failed = f"{one['failed']:,} failed in {one['events']}"
-        if callers.BUSY in one:
-            failed += f" ({one['closed_idle']:,} on a closed idle session, "
-            failed += f"{one['cut_transactions']:,} in a transaction)"
-        return f"{failed}; longest wait {show(one['longest_ms'], 's', 0.001)}"
-
-    results = combine(records, "callers")
-    lines = (
-        [title, *(cell(results.get(name, {}).get(event)) for event in callers.EVENTS)]
-        for name, title in callers.TITLES.items()
-        if name != "postgres"
-    )
-    return format_rows([["", "switchovers", "crashes", "lost hosts"], *lines])
-
-
 def format_headline(records: Records) -> str:
-    def value(path: str, unit: str = "", scale: float = 1) -> str:
-        return show(get(records, *path.split(".")), unit, scale)
+    """The README's table. Each figure is for one event, however often that was repeated."""
 
-    def compare(path: str, peers: Sequence[str], unit: str, scale: float = 1) -> list[str]:
-        own, *others = (value(path.format(name), unit, scale) for name in ("coord", *peers))
-        titles = (TITLES.get(name, name) for name in peers)
-        return [own, ", ".join(map("{} {}".format, titles, others))]
+    def failed(service: str, event: str) -> str:
+        one = combine(records, "callers").get(service, {}).get(event)
+        return show(one["failed"] / one["events"], "requests") if one else MISSING
 
-    everyone, etcd = ("etcd", "zookeeper", "sentinel"), ("etcd",)
-    same = "failovers.same_lease.{}"
+    def beside_patroni(event: str, service: str, title: str) -> list[str]:
+        figures = (failed(name, event) for name in ("postgres_sessions", service))
+        return [*figures, f"{title} behind plain HAProxy"]
+
+    def beside_etcd(path: str, unit: str, scale: float = 1) -> list[str]:
+        values = (get(records, *path.format(name).split(".")) for name in ("coord", "etcd"))
+        return [*(show(value, unit, scale) for value in values), "etcd"]
+
     lease = get(records, "failovers", "same_lease", "coord", "lease") or MISSING
+    members = show(get(records, "members-tls", "members"))
     rows = {
-        f"failover after a crash, lease {lease} for all": compare(
-            f"{same}.failover_ms", everyone, "s", 0.001
+        "Failures per PostgreSQL switchover": beside_patroni("switchover", "patroni", "Patroni"),
+        "Failures per lost PostgreSQL host": beside_patroni(
+            "host_loss", "patroni_tuned", "tuned Patroni"
         ),
-        "the same, if the coordinator's leader fails too": compare(
-            f"{same}.failover_leader_ms", everyone, "s", 0.001
+        f"Failover after a crash, lease {lease}": beside_etcd(
+            "failovers.same_lease.{}.failover_ms", "s", 0.001
         ),
-        "failover with each system's default lease": compare(
-            "failovers.defaults.{}.failover_ms", everyone, "s", 0.001
+        "The same, if the Raft leader crashes too": beside_etcd(
+            "failovers.same_lease.{}.failover_leader_ms", "s", 0.001
         ),
-        "failover when the agent sees the crash": [value("witness.median_ms", "ms"), ""],
-        "PostgreSQL's host is lost, lease 20 s for both": [
-            value("postgres.coord_same_lease.host_s", "s"),
-            f"tuned Patroni {value('postgres.patroni_tuned.host_s', 's')}",
-        ],
-        f"failed requests in {value('outage.seconds', 's')} without nodes, in failsafe mode": [
-            value("outage.failed_requests"),
-            "",
-        ],
-        "roles lost by 800 primaries in 12 faults of one node": [value("recovery.roles_lost"), ""],
-        "roles lost in 4 such faults at 75 % CPU load, worst run": [
-            value("starved.starved.roles_lost"),
-            "",
-        ],
-        "leases until all serve again after a stall at that load, worst run": [
-            value("starved.starved.recover_leases"),
-            "",
-        ],
-        "CPU per heartbeat, 1,000 members, TLS": compare(
-            "members-tls.{}.cpu_ms_per_heartbeat", etcd, "ms"
-        ),
-        "write latency, TLS": compare("writes-tls.{}.write_p50_ms", etcd, "ms"),
-        "write throughput, TLS": compare("writes-tls.{}.writes_per_s", etcd, "/s"),
+        f"Heartbeat latency, {members} members": beside_etcd("members-tls.{}.ack_p50_ms", "ms"),
+        "Write latency": beside_etcd("writes-tls.{}.write_p50_ms", "ms"),
     }
-    return format_rows([["", "coord", "others"], *([name, *row] for name, row in rows.items())])
+    header = ["Lower is better", "coord", "Peer", "The peer is"]
+    return format_rows([header, *([title, *row] for title, row in rows.items())])
+
+
+def format_roles_lost(records: Records) -> str:
+    result = get(records, "recovery")
+    if not result:
+        return f"Roles lost: {MISSING}."
+    faults = sum(map(len, result["faults"].values()))
+    return (
+        f"In {faults} faults of one node, {result['members']:,} primaries "
+        f"lost {result['roles_lost']:,} of their roles."
+    )
 
 
 TABLES: Mapping[str, Callable[[Records], str]] = {
@@ -380,6 +356,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "idle": format_idle,
     "growth": format_growth,
     "parts": format_parts,
-    "callers-headline": format_callers_headline,
     "headline": format_headline,
+    "roles-lost": format_roles_lost,
 }
