@@ -1,13 +1,7 @@
-"""The options --fast and --needs, and the markers that they select by.
-
-`needs` is explained in tests/support/requirements.py. `slow` marks a test that starts nodes, agents
-or servers as processes, takes more than about a third of a second (a second for all its
-parameters), or uses a package that the extra `test` lacks.
-"""
+"""The options and fixtures of all tests. tests/support/tiers.py chooses which tests run."""
 
 import gc
 import os
-import re
 import signal
 from pathlib import Path
 
@@ -18,17 +12,15 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
-from tests.support import crashes, forking, scheduling  # noqa: E402
+from tests.support import crashes, forking, scheduling, tiers  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
-FAST = "not slow and not needs and not databases"
-SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
 NOT_FORKED = ("test_", "cli/", "daemon/", "agent/process/", "agent/test_parent.py")
 """Paths that test how the programs start and which processes they have. See support/forking.py."""
 
 
-def pytest_addoption(parser):
-    parser.addoption("--fast", action="store_true", help=f"select only tests that are {FAST}")
+def pytest_addoption(parser, pluginmanager):
+    pluginmanager.register(tiers)
     parser.addoption("--no-fork", action="store_true", help="execute every program of coord anew")
     parser.addoption(
         "--needs",
@@ -44,9 +36,6 @@ def pytest_configure(config):
     # A shell ignores it in background jobs. The programs that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    if config.getoption("fast"):
-        selected = config.option.markexpr
-        config.option.markexpr = f"({selected}) and {FAST}" if selected else FAST
 
 
 def pytest_collection():
@@ -54,17 +43,9 @@ def pytest_collection():
     gc.set_threshold(50_000, 10, 10)
 
 
-def pytest_ignore_collect(collection_path, config):
-    """--fast does not even import a slow module, which saves its time and its dependencies."""
-    if config.getoption("fast") and collection_path.match("test_*.py"):
-        return bool(SLOW_MODULE.search(collection_path.read_text())) or None
-    return None
-
-
 def pytest_collection_modifyitems(config, items):
     if names := config.getoption("needs"):
-        config.hook.pytest_deselected(items=[item for item in items if not needs_any(item, names)])
-        items[:] = [item for item in items if needs_any(item, names)]
+        tiers.select(config, items, lambda item: needs_any(item, names))
 
 
 def needs_any(item, names):

@@ -256,7 +256,7 @@ def test_a_setting_that_names_no_clock_is_an_error(machine, setting):
 
 @pytest.mark.slow
 def test_the_type_checker_keeps_the_two_kinds_of_time_apart(tmp_path):
-    from mypy import api as mypy  # --fast runs without it.
+    from mypy import api as mypy  # The extra `test` lacks it.
 
     right = ["own = own + 5", "print(own - own > 5, wait <= wait - 5)", "own = max(own, own)"]
     wrong = ["own = wait", "own = wait + 5", "print(own < wait)", "print(own - wait > 5)"]

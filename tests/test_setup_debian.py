@@ -1,6 +1,6 @@
 """What deploy/setup-debian plans to do, and the drop-ins that it installs.
 
-scripts/vm-test runs both for real.
+scripts/long/test-vms runs both for real.
 """
 
 import os

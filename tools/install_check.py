@@ -1,7 +1,7 @@
 """Checks an installation of coord: runs a cluster with TLS, a member, coordctl and the agent.
 
-scripts/install-matrix runs this file with the Python of each installation, so it imports nothing
-else from the checkout.
+scripts/long/test-installations runs this file with the Python of each installation, so it imports
+nothing else from the checkout.
 """
 
 import asyncio

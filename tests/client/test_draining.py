@@ -94,7 +94,7 @@ async def own_executor(job):
 
 
 async def starlette_pool(job):
-    from starlette.concurrency import run_in_threadpool  # --fast runs without it.
+    from starlette.concurrency import run_in_threadpool  # The extra `test` lacks it.
 
     await run_in_threadpool(job.block)
 

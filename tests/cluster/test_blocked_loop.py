@@ -1,7 +1,6 @@
 """Programs that block their event loop, or that the SDK ends, on nodes with TLS and tokens."""
 
 import asyncio
-import os
 import re
 import signal
 import time
@@ -18,7 +17,7 @@ from tools.harness.secure_cluster import SecureCluster
 from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
-matrix = pytest.mark.skipif(not os.environ.get("COORD_MATRIX"), reason="long: set COORD_MATRIX=1")
+extended = pytest.mark.extended
 
 PRELUDE = """
 import asyncio, os, sys, threading, time
@@ -134,10 +133,10 @@ POLLS = "async def idle(): await blocking(await member.until_primary()); await s
     ("source", "settings"),
     [
         pytest.param("run(blocking)", "", id="work"),
-        pytest.param("run(blocking, on_promote=block)", "", id="on_promote", marks=matrix),
-        pytest.param(POLLS, "", id="no work", marks=matrix),
-        pytest.param("run(blocking, shared=True)", "", id="shared", marks=matrix),
-        pytest.param("run(blocking)", "--failsafe 5m", id="failsafe", marks=matrix),
+        pytest.param("run(blocking, on_promote=block)", "", id="on_promote", marks=extended),
+        pytest.param(POLLS, "", id="no work", marks=extended),
+        pytest.param("run(blocking, shared=True)", "", id="shared", marks=extended),
+        pytest.param("run(blocking)", "--failsafe 5m", id="failsafe", marks=extended),
     ],
 )
 def test_a_block_longer_than_the_lease_costs_nothing(group, source, settings):
@@ -151,7 +150,7 @@ def test_a_block_longer_than_the_lease_costs_nothing(group, source, settings):
     assert a.process.poll() is None
 
 
-@matrix
+@extended
 def test_a_switchover_waits_for_the_block(group):
     a = group.start("--lease 3s --release-timeout 2m", "run(blocking)")
     a.expect(KEPT)
@@ -167,7 +166,7 @@ def test_a_switchover_waits_for_the_block(group):
     assert a.process.poll() is None
 
 
-@matrix
+@extended
 def test_a_blocking_on_demote_keeps_the_lease(group):
     source = "async def work(_): await member.step_down()\nrun(work, on_demote=block)"
     group.start("--lease 3s --release-timeout 2m", source).expect("a lease later")
@@ -181,7 +180,7 @@ def test_a_loop_that_stays_blocked_ends_before_its_successor_starts(group):
     group.expect_successor()
 
 
-@matrix
+@extended
 def test_waiting_work_takes_no_step_after_a_block_that_cost_the_role(group):
     source = "run(beside_a_block, on_demote=lambda _: print('demoted'))"
     a = group.start("--lease 3s --release-timeout 4s", source)
@@ -192,7 +191,7 @@ def test_waiting_work_takes_no_step_after_a_block_that_cost_the_role(group):
     group.expect_successor()
 
 
-@matrix
+@extended
 def test_a_process_that_must_not_be_ended_only_loses_the_role(group):
     a = group.start("--lease 3s --release-timeout 4s", "run(blocking, end_stuck_callbacks=False)")
     a.expect(KEPT)
@@ -200,14 +199,14 @@ def test_a_process_that_must_not_be_ended_only_loses_the_role(group):
     a.expect("a lease later: False")
 
 
-@matrix
+@extended
 def test_a_blocked_standby_loses_its_session(group):
     group.ctl("group create", "--lease 3s --release-timeout 2m")
     group.start_b().until_primary()
     group.start_a("async def idle(): block()\nrun(None)").expect("later: False reconnecting")
 
 
-@matrix
+@extended
 def test_the_lease_outlasts_each_hung_node_but_not_all(group, cluster):
     a = group.start("--lease 6s --release-timeout 5m", "run(blocking)")
     nodes = [node.process for node in cluster.running]
@@ -247,7 +246,7 @@ with coord.sync.Member(GROUP, "a", **ACCESS) as member:
 """
 
 
-@pytest.mark.parametrize("settings", ["", pytest.param("--failsafe 20m", marks=matrix)])
+@pytest.mark.parametrize("settings", ["", pytest.param("--failsafe 20m", marks=extended)])
 def test_the_successor_of_an_ended_process_does_not_wait_for_the_lease(group, settings):
     a = group.start(f"--lease 1m --release-timeout 100ms {settings}", STUCK)
     a.expect("blocking", 2)

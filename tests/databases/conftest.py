@@ -4,8 +4,8 @@ A test that takes `cluster`, `make_cluster` or `primary` runs once per database.
 
     @pytest.mark.databases("mariadb", matrix=["mysql"])
 
-COORD_MATRIX=1 enables the tests marked `matrix`. COORD_DATABASES=postgres,mysql skips the other
-databases. COORD_LOG_LINES is how much of each log a failed test prints.
+Those in `matrix` belong to that tier. COORD_DATABASES=postgres,mysql selects only the tests that
+run once for each of these. COORD_LOG_LINES is how much of each log a failed test prints.
 
 `@pytest.mark.locale("de_DE.UTF-8")` runs a test's agents and servers in that locale, and
 COORD_LOCALE those of every test.
@@ -17,6 +17,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.requirements import unavailable
+from tests.support.tiers import select
 from tools.harness import locales
 from tools.harness.databases import Cluster
 from tools.harness.servers import DATABASES, bin_dir
@@ -32,16 +33,16 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("database", [*always, *marked], scope=scope)
 
 
-def pytest_runtest_setup(item):
-    if item.get_closest_marker("matrix") and not os.environ.get("COORD_MATRIX"):
-        pytest.skip("run by scripts/database-matrix")
-    if "COORD_DATABASES" in os.environ and "database" not in item.fixturenames:
-        pytest.skip("chooses its own database, whatever COORD_DATABASES says")
+def pytest_collection_modifyitems(config, items):
+    if names := os.environ.get("COORD_DATABASES"):
+        select(config, items, lambda item: database_of(item) in names.split(","))
+
+
+def database_of(item):
+    return item.callspec.params["database"] if "database" in item.fixturenames else None
 
 
 def require_server(database):
-    if database not in os.environ.get("COORD_DATABASES", database).split(","):
-        pytest.skip("not in COORD_DATABASES")
     if bin_dir(database) is None:
         # MySQL does not come from Debian, so it is optional even in CI.
         (pytest.skip if database == "mysql" else unavailable)(

@@ -18,7 +18,7 @@ from tools.harness.databases import SQL_ERRORS, wait_for
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif("COORD_LIFE_CYCLE" not in os.environ, reason="run by scripts/life-cycle"),
+    pytest.mark.life_cycle,
     pytest.mark.needs("namespaces"),
     pytest.mark.skipif(os.geteuid() != 0, reason="creates users on the hosts"),
 ]

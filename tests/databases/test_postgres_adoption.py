@@ -123,7 +123,9 @@ def test_a_debian_cluster_keeps_its_settings_through_rewind_and_reinit(cluster):
 
 
 @pytest.mark.matrix
-@pytest.mark.skipif(not PATRONI_PYTHON.exists(), reason="scripts/database-matrix installs Patroni")
+@pytest.mark.skipif(
+    not PATRONI_PYTHON.exists(), reason="scripts/long/test-database-matrix installs Patroni"
+)
 def test_migration_from_patroni(cluster):
     dynamic = {
         "synchronous_mode": True,

@@ -1,8 +1,6 @@
 """The wait for a former primary ends when its reason is gone, in every order of events. The
-simulator's checkers fail a run in which it ends earlier. COORD_MATRIX=1 runs all the longer
-sequences instead of one."""
+simulator's checkers fail a run in which it ends earlier."""
 
-import os
 from contextlib import closing
 from itertools import permutations
 
@@ -125,15 +123,18 @@ def test_the_group_gets_a_primary(order, same_host):
     play(order, same_host=same_host, gap_s=0.7, hangs="resume" in order)
 
 
+LONGER = [
+    *orders("replace", "kill", "restart", "elect"),
+    *orders("replace", "kill", "restart", "elect", "lose_primary"),
+    *orders("replace", "resume", "restart", "lose_primary"),
+]
+
+
 @pytest.mark.parametrize(("gap_s", "hangs"), [(0.3, True), (0.7, False), (3, False)])
 @pytest.mark.parametrize("same_host", [True, False], ids=["same host", "witness"])
 @pytest.mark.parametrize(
     "order",
-    [
-        *orders("replace", "kill", "restart", "elect"),
-        *orders("replace", "kill", "restart", "elect", "lose_primary"),
-        *orders("replace", "resume", "restart", "lose_primary"),
-    ][: None if os.environ.get("COORD_MATRIX") else 1],
+    [LONGER[0], *(pytest.param(order, marks=pytest.mark.extended) for order in LONGER[1:])],
     ids=" ".join,
 )
 def test_the_group_gets_a_primary_after_longer_sequences(order, same_host, gap_s, hangs):

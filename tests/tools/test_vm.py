@@ -1,4 +1,4 @@
-"""The parts of scripts/vm-test that need no virtual machine."""
+"""The parts of scripts/long/test-vms that need no virtual machine."""
 
 import ast
 

@@ -12,7 +12,7 @@ from coord.daemon.local import LOOPBACK
 from tools.harness.databases import TIMEOUT_S, Cluster, Host, Process, wait_for
 
 PATRONI_PYTHON = Path(sys.prefix, "patroni/bin/python")
-"""Installed by scripts/database-matrix."""
+"""Installed by scripts/long/test-database-matrix."""
 
 
 def append(file: Path, *lines: str) -> None:

@@ -1,4 +1,4 @@
-"""The command line of `scripts/model-check`."""
+"""The command line of `scripts/long/model-check`."""
 
 import shutil
 import sys
@@ -33,4 +33,4 @@ def main(names: tuple[str, ...]) -> None:
     sys.exit(1 if unexpected else 0)
 
 
-main(prog_name="scripts/model-check")
+main(prog_name="scripts/long/model-check")

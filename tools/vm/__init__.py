@@ -1,1 +1,1 @@
-"""Follows the manual on three virtual machines. Run it with `scripts/vm-test`."""
+"""Follows the manual on three virtual machines. Run it with `scripts/long/test-vms`."""

@@ -110,9 +110,9 @@ def _run(command: list[str], pid_file: Path | None = None) -> int:
 
 
 def _unsupported(problem: str) -> NoReturn:
-    click.echo(f"vm-test: {problem}", err=True)
+    click.echo(f"test-vms: {problem}", err=True)
     sys.exit(UNSUPPORTED)
 
 
 if __name__ == "__main__":
-    main(prog_name="scripts/vm-test")
+    main(prog_name="scripts/long/test-vms")

@@ -63,7 +63,7 @@ def main(mode: str, directory: Path, names: list[str]) -> int:
         print(f"The guests did not boot: {failure}\nTheir consoles are in {LOGS}.")
         passed = False
     if mode == "keep":
-        print(f"The guests run until Ctrl-C. Use: scripts/vm-test --attach {directory}")
+        print(f"The guests run until Ctrl-C. Use: scripts/long/test-vms --attach {directory}")
         signal.pause()
     return 0 if passed else 1
 

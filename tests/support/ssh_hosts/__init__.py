@@ -1,7 +1,7 @@
 """Hosts for `coordctl deploy`, each a mount namespace with its own /etc, /opt and /var/lib.
 
 remote.sh, setup-debian, the nodes and the agents are real. ssh, systemd, apt and pip are the small
-scripts in this folder. scripts/vm-test uses the real ones.
+scripts in this folder. scripts/long/test-vms uses the real ones.
 """
 
 import os

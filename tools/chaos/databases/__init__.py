@@ -1,1 +1,1 @@
-"""Fault injection for database groups: scripts/postgres-campaign and database-campaign."""
+"""Fault injection for database groups: chaos-postgres and crash-database-hosts in scripts/long."""

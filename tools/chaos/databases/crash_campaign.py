@@ -271,7 +271,7 @@ def run(
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        prog="scripts/database-campaign",
+        prog="scripts/long/crash-database-hosts",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

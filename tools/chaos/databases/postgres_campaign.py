@@ -172,7 +172,7 @@ def rerun_in_namespaces() -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        prog="./scripts/postgres-campaign",
+        prog="./scripts/long/chaos-postgres",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
