@@ -188,7 +188,7 @@ def test_a_failed_atomic_write_leaves_no_temporary_file(tmp_path):
     assert os.listdir(tmp_path) == ["directory"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.needs("root")
 def test_an_atomic_write_sets_the_owner(tmp_path):
     write_atomically(tmp_path / "file", b"", owner=(12, 34))
     found = (tmp_path / "file").stat()

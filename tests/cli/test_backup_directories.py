@@ -19,7 +19,6 @@ from coord.system import SystemDisk, SystemRandomSource
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.support.cli.restore import write_new_config
-from tests.support.requirements import unavailable
 
 DATA = Path("data/n1")
 JOURNAL = DATA / "journal-0000000001"
@@ -185,9 +184,8 @@ def test_a_restore_is_refused_if_the_old_data_allowed_longer_leases(restore):
     assert not Path("data/n2").exists()
 
 
+@pytest.mark.needs("root")
 def test_root_restores_for_the_owner_of_the_storage_directory(restore):
-    if os.geteuid():
-        unavailable("needs root")
     os.chown("data", *OWNER)
     Path("data/n2/lost+found").mkdir(parents=True)
     assert restore("--move-aside").exit_code == 0

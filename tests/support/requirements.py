@@ -56,6 +56,8 @@ def find_program(name):
 
 @cache
 def _why_missing(name):
+    if name == "root":
+        return "needs root" if os.geteuid() else ""
     if name == "namespaces":
         script = "ip link add name v0 type veth peer name v1 && mount -t tmpfs none /tmp"
         error = _error_in_namespaces(script)

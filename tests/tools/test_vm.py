@@ -9,6 +9,8 @@ from tools.vm.layout import ROOT
 from tools.vm.observer import Observer
 from tools.vm.steps import select
 
+pytestmark = pytest.mark.slow
+
 
 def observe(*reports):
     observer = Observer()

@@ -33,6 +33,7 @@ def test_a_volume_is_watched_from_when_it_appears_until_it_is_gone(tmp_path):
     ("options", "problem"),
     [("size=100m,nr_inodes=5", "inodes are left"), ("size=100m,ro", "is read-only")],
 )
+@pytest.mark.needs("namespaces")
 def test_free_space_alone_is_not_enough(tmp_path, options, problem):
     try:
         prefix = build_namespace_prefix()
