@@ -1,5 +1,6 @@
 """The rolling upgrade of docs/how-to/nodes.md, from the previous release to the checkout."""
 
+import filecmp
 import hashlib
 from pathlib import Path
 
@@ -20,8 +21,6 @@ INSTALL_PREVIOUS = f"""
 sudo previous/deploy/setup-debian --node n1 --config cluster.toml --wheels previous/wheels
 sudo systemctl start {UNIT}
 """
-SAMPLE = "coord/cli/rollout/session.py"
-"""A file that differs between the releases."""
 
 
 async def upgrade(testbed: Testbed) -> None:
@@ -71,9 +70,19 @@ async def _reload_agent(guest: Guest) -> None:
 
 
 async def require_code(testbed: Testbed, release: Path) -> None:
-    sample = (release / SAMPLE).read_bytes()
-    for line in await testbed.run_everywhere(f"sha256sum {SITE_PACKAGES}/{SAMPLE}"):
-        require(hashlib.sha256(sample).hexdigest() in line, "another release is installed")
+    sample = _changed_module(testbed.previous_release, testbed.checkout)
+    digest = hashlib.sha256((release / sample).read_bytes()).hexdigest()
+    for line in await testbed.run_everywhere(f"sha256sum {SITE_PACKAGES}/{sample}"):
+        require(digest in line, "another release is installed")
+
+
+def _changed_module(old: Path, new: Path) -> str:
+    """A file that both releases have, with different contents."""
+    modules = sorted(str(path.relative_to(old)) for path in old.glob("coord/**/*.py"))
+    packaged = [name for name in modules if not name.startswith("coord/sim/")]
+    _, changed, _ = filecmp.cmpfiles(old, new, packaged, shallow=False)
+    require(bool(changed), "no module has changed since the previous release")
+    return changed[0]
 
 
 async def require_newest_level(testbed: Testbed) -> None:
