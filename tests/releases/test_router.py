@@ -41,11 +41,14 @@ def has_haproxy_2():
 
 
 @pytest.mark.parametrize("old", ["router", "nodes"])
-async def test_planned_moves_fail_no_request_beside_the_previous_release(tmp_path, old):
+@pytest.mark.parametrize(
+    "release", [one for one in RELEASES if one.level >= SERVING_LEVEL], ids=lambda one: one.commit
+)
+async def test_planned_moves_fail_no_request_beside_an_earlier_release(tmp_path, release, old):
     """The primary moves from an old agent to a new one, and back."""
-    if old == "router" and not has_haproxy_2():
+    if old == "router" and release.commit == "546d071" and not has_haproxy_2():
         pytest.skip("with HAProxy 3, a router of 0.2.0 never releases the requests that it holds")
-    previous = RELEASES[-1].installed
+    previous = release.installed
     settings = '[[group]]\nname = "payments"\nlease = "20s"\n'
     places = [run_from(previous) if old == "nodes" else Place()]
     cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=settings, places=places)

@@ -15,8 +15,6 @@ from tests.support.releases.recordings import RELEASES
 
 pytestmark = pytest.mark.slow
 
-PREVIOUS = RELEASES[-1]
-
 
 @asynccontextmanager
 async def busy_cluster(folder, *places):
@@ -81,8 +79,9 @@ async def test_every_coordctl_compares_all_releases(tmp_path):
     assert {code for code, _ in results} == {0}, results
 
 
-async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path):
-    previous = PREVIOUS.unpack(tmp_path / "previous")
+@pytest.mark.parametrize("release", RELEASES[2:], ids=lambda one: one.commit)  # From 0.2.0 on.
+async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path, release):
+    previous = release.unpack(tmp_path / "previous")
     machine = previous / "coord/core/fsm/machine.py"
     machine.write_text(machine.read_text().replace("repr(summary)", "repr([summary])"))
     async with busy_cluster(tmp_path, *[run_from(previous)] * 2, Place(), Place()) as cluster:

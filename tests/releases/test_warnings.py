@@ -1,4 +1,4 @@
-"""This release's coordctl with the warnings of released nodes, which have no codes."""
+"""This release's coordctl with the warnings of released nodes, which have no codes up to 0.2.0."""
 
 import json
 

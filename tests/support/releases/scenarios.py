@@ -160,15 +160,20 @@ def testing_helpers(host, name):
     assert "2 passed" in host.start("-m", "pytest", "--basetemp=temporary", name).finish()
 
 
-@runs("lock-0.py lock-1.py")
+@runs("lock-0.py lock-1.py lock-2.py")
 def locks(host, name):
     names = "customers = ['x', 'y']\ndef send_report(*what): print('sent', *what)\n"
+    others = "".join(path.read_text() for path in sorted(host.folder.glob("lock-[12].py")))
+    uses = 2
+    if "def send_reports" in others:  # The decorator, since 0.3.0. Its call takes a term.
+        others += "send_reports()\n"
+        uses += 1
     with host.member("reports") as holder:
         term = holder.until_primary(timeout_ms=int(TIMEOUT_S * 1000)).term
-        program = host.script(names + host.read(name) + host.read("lock-1.py") + host.read(name))
+        program = host.script(names + host.read(name) + others + host.read(name))
         program.expect("skipped:")
         assert "sent" not in program.output()
-    assert f"sent x {term + 1}\nsent y {term + 1}\nsent {term + 2}\n" in program.finish()
+    assert f"sent x {term + 1}\nsent y {term + 1}\nsent {term + uses}\n" in program.finish()
 
 
 @runs("docstrings.py")
