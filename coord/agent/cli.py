@@ -26,7 +26,7 @@ from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailabl
 from coord.net.addresses import split_host_port
 from coord.system.imports import without_collection
 from coord.system.logqueue import stderr
-from coord.system.terminal import echo, fit, terminal_width
+from coord.system.terminal import HELP_OPTIONS, echo, fit, terminal_width
 
 if TYPE_CHECKING:
     from coord.agent.parent_client import Activation
@@ -58,7 +58,7 @@ class _Commands(click.Group):
             sys.exit(_print_error(error))
 
 
-@click.group(cls=_Commands, invoke_without_command=True)
+@click.group(cls=_Commands, invoke_without_command=True, context_settings=HELP_OPTIONS)
 @click.option(
     "--config",
     type=click.Path(path_type=Path),

@@ -22,7 +22,7 @@ BECOME_PARENT = (
     "from coord.agent.parent import main; main(sys.argv[2])"
 )
 """Without site-packages, the parent starts in a few hundredths of a second and stays small."""
-ONE_OFF_ARGUMENTS = ("status", "check", "reload", "reinit", "--help")
+ONE_OFF_ARGUMENTS = ("status", "check", "reload", "reinit", "--help", "-h")
 """Arguments that make this a one-off command, which needs no parent."""
 
 

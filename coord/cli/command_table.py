@@ -51,6 +51,10 @@ SECTIONS = {
         "token": "Generate an access token for NAME and its [[access]] section.",
         "completion": "Print a shell completion script for commands, groups, members and nodes.",
     },
+    "About": {
+        "help": "Show the help of coordctl, or of one of its commands.",
+        "version": "Show the version of coordctl.",
+    },
 }
 """As `coordctl --help` lists them, each with the first sentence of its own help."""
 MODULES = {
@@ -58,6 +62,7 @@ MODULES = {
     "resume": "pause",
     "undrain": "drain",
     **dict.fromkeys(("replace-host", "recover", "uninstall"), "hosts"),
+    **dict.fromkeys(("help", "version"), "about"),
 }
 """Every other command is in the module of its own name."""
 

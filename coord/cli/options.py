@@ -24,7 +24,7 @@ from coord.cli.command_table import SECTIONS, LazyCommands
 from coord.cli.output.cells import WIDTH
 from coord.cli.output.pipes import echo_verbatim
 from coord.errors import CoordError, InvalidArgument
-from coord.system.terminal import fit
+from coord.system.terminal import HELP_OPTIONS, fit
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -149,6 +149,13 @@ def store_option(ctx: click.Context, param: click.Parameter, value: Any) -> None
     setattr(settings, param.name, value)
 
 
+def select_json(ctx: click.Context, param: click.Parameter, value: bool) -> None:
+    if value:
+        settings = ctx.ensure_object(CliSettings)
+        settings.output = "json"
+        settings.explicit.add("output")
+
+
 def split_endpoints(ctx: click.Context, param: click.Parameter, value: Sequence[str]) -> None:
     """URLs keep their scheme until it is known whether TLS is configured."""
     endpoints = tuple(",".join(value).replace(",", " ").split())
@@ -167,7 +174,7 @@ def global_options(*, inner: bool) -> list[click.Option]:
 
     def option(
         *names: str,
-        env: str,
+        env: str | None,
         help: str,
         callback: Callable[..., None] = store_option,
         **kwargs: Any,
@@ -214,6 +221,7 @@ def global_options(*, inner: bool) -> list[click.Option]:
             type=click.Choice(["table", "json"]),
             help="Output format; json prints the full response as one object.",
         ),
+        option("--json", env=None, is_flag=True, callback=select_json, help="Short for -o json."),
         option(
             "--timeout",
             env="COORD_TIMEOUT",
@@ -288,6 +296,24 @@ class Command(_GlobalOptionsCommand):
             ctx.exit(exit_code(error))
 
 
+class ProgramCommand(Command):
+    """A command whose argument `command` is another program's command line."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Refuses `lock GROUP df -h`, which would print help and succeed without running `df`."""
+        own = args[: args.index("--")] if "--" in args else args
+        for index, word in enumerate(own):
+            if (word == "--json" or word.startswith("-h")) and not ctx.resilient_parsing:
+                lenient = click.Context(self, ctx.parent, resilient_parsing=True)
+                program = self.make_parser(lenient).parse_args(own[:index])[0].get("command")
+                if isinstance(program, tuple) and program:
+                    raise click.UsageError(
+                        f"{word} may be meant for {program[0]}: put the command last, after '--'.",
+                        ctx,
+                    )
+        return super().parse_args(ctx, args)
+
+
 SUMMARY_MAX_LENGTH = 200
 """Length limit for a summary in a command list; high enough that it wraps and is never cut."""
 
@@ -315,7 +341,7 @@ class RootCommand(CommandGroup):
         super().__init__(*args, **settings)
         outer = {option.name: option for option in global_options(inner=False)}
         self.params = [outer.get(param.name, param) for param in self.params]
-        self.context_settings["max_content_width"] = WIDTH
+        self.context_settings.update(HELP_OPTIONS, max_content_width=WIDTH)
         self.commands = LazyCommands()
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

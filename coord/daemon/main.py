@@ -36,6 +36,7 @@ from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
 from coord.system.fatal_errors import exit_on_fatal_errors
 from coord.system.logqueue import stderr
+from coord.system.terminal import HELP_OPTIONS
 from coord.system.timeouts import set_factor
 
 log = logging.getLogger("coord.daemon")
@@ -89,7 +90,7 @@ def _with_listen(config: Config, name: str, overrides: dict[str, str]) -> Config
     return replace(config, nodes=tuple(changed if node is own else node for node in config.nodes))
 
 
-@click.group(invoke_without_command=True)
+@click.group(invoke_without_command=True, context_settings=HELP_OPTIONS)
 @click.option(
     "--config", type=click.Path(path_type=Path), help="The cluster's configuration file (TOML)."
 )

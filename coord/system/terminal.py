@@ -16,6 +16,8 @@ import click
 DEFAULT_WIDTH = 80
 """For a terminal that reports no size, such as a serial console."""
 CONTINUATION = " \\"
+HELP_OPTIONS = {"help_option_names": ["--help", "-h"]}
+"""The context settings of each program's root command. Subcommands inherit them."""
 
 _STYLE = r"(?:\x1b\[[0-9;]*m)*"
 _ARGUMENT = r"""(?:'[^']*'|"[^"]*"|\S)++"""

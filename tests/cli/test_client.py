@@ -61,6 +61,7 @@ def test_unreachable_nodes_are_listed_with_a_hint(coordctl) -> None:
     error, hint = result.stderr.splitlines()
     assert error == "error: no node is reachable (127.0.0.1:1, 127.0.0.1:2: connection refused)"
     assert hint.startswith("next:  specify a running node (-e HOST:PORT)")
+    assert "`coordd dev`" in hint
 
 
 def test_one_reachable_node_is_enough(coordctl, node) -> None:

@@ -28,6 +28,7 @@ def test_status_names_the_members_of_each_clock(coordctl, node, group):
     lines = coordctl("status").stdout.splitlines()
     assert "Host clock of g/a: /dev/ptp0" in lines
     assert "Host clock of g/b: none, so a pause of the VM goes unnoticed" in lines
+    assert sum("set host_clock to" in line for line in lines) == 1
     assert "Host clock of g/c: not reported" in lines
     members = json.loads(coordctl("status", "-o", "json").stdout)["groups"][0]["members"]
     assert {member["id"]: member["host_clock"] for member in members} == CLOCKS

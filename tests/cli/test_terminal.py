@@ -169,7 +169,7 @@ def help_pages(context):
 )
 def test_help_fits_80_columns(name, command, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
-    pages = help_pages(click.Context(command, info_name=name))
+    pages = help_pages(click.Context(command, info_name=name, **command.context_settings))
     assert [line for page in pages for line in page.splitlines() if len(line) > 80] == []
 
 

@@ -62,7 +62,7 @@ def test_failover_is_printed_when_decided_and_when_acknowledged(coordctl, node) 
     result = coordctl("watch")
     assert strip_times(result.stdout) == [
         "payments  a is primary (term 1)",
-        "payments  a -> b, term 2, expired: no heartbeat for 3031 ms",
+        "payments  a -> b, term 2, expired: a sent no heartbeat for 3031 ms",
         "payments  b has taken over: 3.04 s (detect 3.03 s, decide 2 ms, acknowledged 9 ms)",
     ]
     assert "\n03:12:44.220  payments  a -> b" in result.stdout
@@ -80,7 +80,7 @@ def test_transition_without_successor_has_no_term(coordctl, node) -> None:
         ]
     ]
     last = strip_times(coordctl("watch").stdout)[-1]
-    assert last == "payments  a -> nobody, closed: the member left; no member is eligible"
+    assert last == "payments  a -> nobody, closed: a left; no member is eligible"
 
 
 @pytest.mark.slow
@@ -99,7 +99,7 @@ def test_resuming_on_another_node_neither_skips_nor_repeats(coordctl, node, seco
     assert indexes == [0, 7, 8]
     assert strip_times(result.stdout) == [
         "payments  a is primary (term 1)",
-        "payments  a -> b, term 2, expired: no heartbeat for 3031 ms",
+        "payments  a -> b, term 2, expired: a sent no heartbeat for 3031 ms",
     ]
     assert "lost the connection to n7" in result.stderr
     assert "resumed on n8" in result.stderr

@@ -17,7 +17,9 @@ REPEATED_OPTIONS = re.compile(r"\n\nGlobal options:(\n  .*)+")
 def render() -> Iterator[str]:
     for name, command in (("coordctl", cli), ("coordd", coordd), ("coord-agent", agent)):
         yield from _render_command(
-            click.Context(command, info_name=name, terminal_width=HELP_WIDTH)
+            click.Context(
+                command, info_name=name, terminal_width=HELP_WIDTH, **command.context_settings
+            )
         )
 
 

@@ -1,5 +1,6 @@
 """`coordctl drill`: run, schedule and report on failover drills."""
 
+import re
 from collections.abc import Iterator
 from functools import partial
 
@@ -25,6 +26,7 @@ from coord.cli.output.render import (
 from coord.cli.parsing.windows import canonical_windows
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.moves import read_allowance_ms
+from coord.core.evidence import name_old_owner
 
 KINDS = ["switchover", "crash", "freeze"]
 DRILL_TIMEOUT_MS = 120_000
@@ -82,7 +84,13 @@ def format_outcome(result: admin_pb2.Drill, change: ChangeOptions) -> Iterator[s
     delay = format_duration(result.delay)
     yield f"{result.group}: {result.kind} drill {verdict} in {delay}{within}"
     if result.detail:
-        yield wrap(result.detail)
+        yield wrap(_format_detail(result.detail))
+
+
+def _format_detail(detail: str) -> str:
+    """A drill that moved the primary is stored as "OLD to NEW: EVIDENCE"."""
+    move = re.match(r"(\S+) to \S+: ", detail)
+    return move[0] + name_old_owner(detail[move.end() :], [move[1]]) if move else detail
 
 
 @drill.command("schedule")
@@ -182,7 +190,7 @@ def format_report(response: admin_pb2.ListDrillsResponse) -> Iterator[str]:
                 format_duration(result.objective) if milliseconds(result.objective) else "-",
                 result.actor or "-",
             ],
-            result.detail,
+            _format_detail(result.detail),
         )
         for result in response.drills
     ]

@@ -22,7 +22,7 @@ from coord.cli.output.render import (
     records,
     timezone_name,
 )
-from coord.cli.output.transitions import Transition, format_movement
+from coord.cli.output.transitions import Transition, format_evidence, format_movement
 from coord.cli.rpc.endpoints import connect
 from coord.core.serving import SuccessorState
 from coord.core.slo import OUTAGE_NAMES, percentile
@@ -52,6 +52,8 @@ def history(settings: CliSettings, group: str, limit: int) -> None:
       DETECT  from the last contact with the old primary until coord acted
       DECIDE  waiting for a candidate, a hold time, or the old primary's release
       ACK     until the new primary reported that it serves
+
+    TOTAL is their sum. p90 and p99 are the totals that 90 % and 99 % of the changes stayed within.
 
     \b
     Examples:
@@ -147,7 +149,7 @@ def _format_details(transition: Transition) -> Iterator[str]:
     if transition.moves and transition.moves[0].new_owner:
         yield f"term {transition.moves[0].term}"
     if transition.evidence not in ("", transition.cause):
-        yield transition.evidence
+        yield format_evidence(transition)
     if transition.actor:
         yield f"by {transition.actor}"
 

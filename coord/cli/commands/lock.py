@@ -18,7 +18,7 @@ from coord.cli import INHERITED_ENVIRONMENT
 from coord.cli.commands.completion import GROUP
 from coord.cli.options import (
     CliSettings,
-    Command,
+    ProgramCommand,
     duration_option,
     no_discover_option,
     parse_timeout,
@@ -39,7 +39,7 @@ COMMAND_BYTES_MAX = 160 << 10
 """The command must fit into the buffer of the guardian's socket."""
 
 
-@click.command(cls=Command)
+@click.command(cls=ProgramCommand)
 @click.argument("group", shell_complete=GROUP)
 @click.argument("command", nargs=-1, metavar="-- COMMAND...")
 @click.option("--no-wait", is_flag=True, help="Exit with 75 if another member holds the lease.")

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from coord.cli.commands.deploy import delete_data_option, yes_option
-from coord.cli.options import CliSettings, CommandGroup
+from coord.cli.options import CliSettings, CommandGroup, ProgramCommand
 from coord.cli.output.prompts import confirm_or_exit
 from coord.net.addresses import join_address
 
@@ -23,7 +23,7 @@ def service() -> None:
     """Add, remove and maintain the programs and databases of a cluster's directory."""
 
 
-@service.command()
+@service.command(cls=ProgramCommand)
 @click.argument("name")
 @click.argument("command", metavar="[-- PROGRAM [ARGS]...]", nargs=-1)
 @click.option(

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.certificates import add_own_certificates, format_certificates
 from coord.cli.output.failsafe import format_failsafe_table
@@ -25,8 +26,10 @@ from coord.cli.output.render import (
     wrap,
 )
 from coord.cli.output.routers import format_routers
+from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.client.transport.binding import identity_in
+from coord.errors import Unavailable
 from coord.wire.conditions import (
     Condition,
     assess_cluster,
@@ -36,6 +39,7 @@ from coord.wire.conditions import (
     staleness_of,
 )
 from coord.wire.replication import decode_replication
+from coord.wire.warnings import add_warnings, warnings_of
 
 SLOW_SYNC_MS = 50
 """Every transition waits for one fsync on a majority of the nodes."""
@@ -51,6 +55,9 @@ HOST_CLOCKS = {
     "physical": "not needed, no VM detected",
     "": "not reported",
 }
+NO_HOST_CLOCK_REMEDY = (
+    "If the VM can be paused, give it an RTC, or set host_clock to a PTP device such as /dev/ptp0."
+)
 LOW_DISK_BYTES = 1 << 30
 """A node stops when its disk is full. A journal grows by less than this overnight."""
 COLOURS = {
@@ -64,15 +71,42 @@ COLOURS = {
 
 
 @click.command(cls=Command)
-def status(settings: CliSettings) -> None:
+@click.argument("group", required=False, default="", shell_complete=GROUP)
+def status(settings: CliSettings, group: str) -> None:
     """Show an overview of the cluster: warnings, nodes and groups.
+
+    With GROUP, other groups are left out of the tables, the warnings, the counts and the condition.
 
     Also works without a majority. It then shows the responding node's last known state with its
     age, and the state of every group is "unknown".
 
+    "!" marks a warning, and "!!" an urgent one. The raft term grows with each election of a leader,
+    and the log index with each entry of the nodes' log. The identity tells clusters apart. A host
+    clock lets a member notice that its virtual machine was paused.
+
+    \b
+    Nodes:
+      ROLE     the leader decides, and followers copy its log
+      BEHIND   log entries by which the node trails the leader
+      SYNC     how long its last write to disk took
+      JOURNAL  size of its log on disk
+      FREE     free space on that disk
+      STREAMS  members' open streams to the node
+      UP       time since it started
+      STALLS   pauses of its process in the last ten minutes
+
+    \b
+    Groups:
+      TERM         grows whenever a member becomes primary
+      LEASE LEFT   until the primary's lease ends, unless it is renewed
+      STANDBYS OK  how many of the standbys could take over
+      OBJECTIVE    the target for a failover's duration; "-" if none is set
+      STATE        "ok", or the most urgent problem
+
     \b
     Examples:
       coordctl status
+      coordctl status payments
       watch -n1 coordctl status
       coordctl status -o json | jq .warnings
     """
@@ -84,7 +118,24 @@ def status(settings: CliSettings) -> None:
         accept=lambda response: response.quorum,
     )
     add_own_certificates(response, cluster.channels.files)
+    if group:
+        _select_group(response, group, cluster)
     settings.show(response, format_status)
+
+
+def _select_group(response: admin_pb2.GetStatusResponse, name: str, cluster: ClusterClient) -> None:
+    """Remove the other groups. Warnings about the nodes stay, because they concern every group."""
+    warnings = [one for one in warnings_of(response) if one.group in ("", name)]
+    group = next((one for one in response.groups if one.name == name), None)
+    if group is None:
+        if staleness := staleness_of(response):
+            raise Unavailable(f"cannot tell whether group {name!r} exists: {staleness.message}")
+        # The node's error names the groups that exist.
+        group = cluster.call(admin_pb2.GetGroupRequest(name=name), admin_pb2.GetGroupResponse).group
+    del response.groups[:], response.warnings[:], response.warning_details[:]
+    response.groups.append(group)
+    add_warnings(response, warnings)
+    response.condition = assess_cluster(response)
 
 
 def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
@@ -117,6 +168,8 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
         scheduled.sort(key=lambda entry: (not entry.HasField("at"), entry.at.ToMilliseconds()))
         yield ""
         yield from format_schedule(scheduled[:MAX_SCHEDULED])
+    yield ""
+    yield "What the columns mean: coordctl help status"
 
 
 def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, str]]:
@@ -173,7 +226,7 @@ def _format_node_row(node: types_pb2.Node) -> list[str | Cell]:
         stalls = f"{node.stalls}, worst {format_duration(node.worst_stall)}"
     return [
         Cell(node.name, bold=is_leader),
-        Cell(f"{node.role} *" if is_leader else node.role, bold=is_leader),
+        Cell(node.role, bold=is_leader),
         str(node.lag),
         Cell(format_duration(node.sync), WARN if sync_ms > SLOW_SYNC_MS else ""),
         format_size(node.journal_bytes),
@@ -263,6 +316,8 @@ def format_host_clocks(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
             f"Host clock of {', '.join(names[:MAX_NAMED])}{more}: {HOST_CLOCKS.get(clock, clock)}"
         )
         yield colorize(wrap(line, indent="  "), WARN if clock == "none" else "")
+        if clock == "none":
+            yield wrap(f"  {NO_HOST_CLOCK_REMEDY}", indent="  ")
 
 
 def format_replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from coord.api.v1 import types_pb2
 from coord.cli.output.render import GOOD, WARN, Cell, format_duration, table
+from coord.core.evidence import name_old_owner
 from coord.core.serving import SuccessorState
 
 Transition = types_pb2.Transition
@@ -20,11 +21,15 @@ def format_movement(transition: Transition) -> str:
     return text
 
 
+def format_evidence(transition: Transition) -> str:
+    return name_old_owner(transition.evidence, (move.old_owner for move in transition.moves))
+
+
 def format_cause(transition: Transition) -> str:
     """Return the cause, with the evidence if that adds information."""
     if transition.evidence in ("", transition.cause):
         return transition.cause
-    return f"{transition.cause}: {transition.evidence}"
+    return f"{transition.cause}: {format_evidence(transition)}"
 
 
 def format_delay(transition: Transition) -> str:

@@ -107,7 +107,7 @@ def _ask_password(prompt: str) -> str:
 
 def _check_router_options(unit: Unit) -> None:
     """With the router's own parser. The files that they name exist only on the host."""
-    context = click.Context(router)
+    context = click.Context(router, help_option_names=[])
     try:
         values, rest, given = router.make_parser(context).parse_args([unit.group, *unit.options])
         if rest:

@@ -110,7 +110,7 @@ class PendingRequest:
         return Unavailable(
             f"no node is reachable ({where})",
             next="specify a running node (-e HOST:PORT), or start one: "
-            "coordd --config cluster.toml --node NAME",
+            "`coordd dev` for a test cluster, or `coordd --config cluster.toml --node NAME`",
         )
 
     def outcome_unknown(self, reason: str) -> OutcomeUnknown:

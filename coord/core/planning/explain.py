@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from coord.core import failsafe, locks
+from coord.core.evidence import name_old_owner
 from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import expiry_wait_ms
@@ -39,6 +40,7 @@ from coord.core.state import (
     Member,
     Session,
     Slot,
+    Transition,
     Verdict,
 )
 from coord.errors import InvalidArgument, NotFound
@@ -377,7 +379,7 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
         None,
     )
     if owner is not None:
-        why = f" ({granting.evidence})" if granting and granting.evidence else ""
+        why = f" ({_describe_grant(granting, index)})" if granting and granting.evidence else ""
         moving = f"; being handed over to {slot.release.to or 'another'}" if slot.release else ""
         role = "holds the lock" if owner.lock else "is primary"
         line = f"{label}: {owner.member} {role} under term {slot.term}{why}{moving}."
@@ -397,6 +399,18 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
     blocker = blocker or "a successor is being promoted"
     cause = slot.vacant_cause.name.lower()
     return f"{label}: no primary since {slot.last_member} ({cause}): {blocker}."
+
+
+def _describe_grant(granting: Transition, index: int) -> str:
+    """The evidence is about the previous owner, but stands beside the name of the present one."""
+    move = next(move for move in granting.moves if move.slot == index)
+    if not move.old:
+        return granting.evidence
+    old = "its previous session" if move.old == move.new else f"its predecessor {move.old}"
+    text = name_old_owner(granting.evidence, [old])
+    if old in text or granting.actor or granting.cause == Cause.VACANT:
+        return text
+    return f"replacing {old}: {text}"
 
 
 def _describe_not_serving(slot: Slot, owner: Session) -> str:

@@ -69,7 +69,7 @@ def group_warnings(
     if not wait or state.quiet_ms or group.heirs == UNKNOWN_HEIRS:
         yield from (one for one in vacancy if one.message != wait)  # The proposal may repeat it.
     yield from _address_warnings(group, members)
-    yield from _standby_warnings(members)
+    yield from _standby_warnings(group, members)
     yield from _passed_over_warnings(state, group, age_ms)
     yield from _failsafe_warnings(state, group, status, wall_ms)
     if group.pause is not None:
@@ -102,10 +102,15 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
             summary = f"{len(vacant)} of {len(group.slots)} slots have no owner"
         since = next((slot for slot in vacant if slot.term), None)
         if since is None:
-            yield GroupCode.NO_PRIMARY_YET(f"{summary} yet", ": no eligible member has joined")
+            yield GroupCode.NO_PRIMARY_YET(
+                f"{summary} yet",
+                ": no eligible member has joined; start one with the SDK or coord-agent",
+            )
         else:
             last, cause = since.last_member or "the last one", since.vacant_cause.name.lower()
-            yield GroupCode.NO_PRIMARY(f"{summary} since {last} left ({cause})")
+            yield GroupCode.NO_PRIMARY(
+                f"{summary} since {last} left ({cause})", f"; see: coordctl explain {group.name}"
+            )
         if proposal:
             yield GroupCode.OPERATOR_NEEDED("no automatic failover", message=proposal)
         elif group.spec.failover == FailoverMode.MANUAL:
@@ -158,14 +163,17 @@ def _address_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warn
         )
 
 
-def _standby_warnings(members: Sequence[types_pb2.Member]) -> Warnings:
+def _standby_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
     """Warns if no standby can take over, or if all share the primary's zone."""
     owners = [member for member in members if member.slots]
     standbys = [member for member in members if member.role and not member.ineligible]
     zones = {member.zone for member in [*owners, *standbys]}
     if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
         summary = "no standby is eligible"
-        yield GroupCode.NO_STANDBY(summary, ": if the primary fails, no member takes over")
+        remedy = f"start another member, or see: coordctl explain {group.name}"
+        yield GroupCode.NO_STANDBY(
+            summary, f": if the primary fails, no member takes over; {remedy}"
+        )
     elif owners and len(zones) == 1 and "" not in zones:
         summary = f"all eligible members are in zone {zones.pop()}"
         yield GroupCode.SINGLE_ZONE(summary, ": its loss takes the group down")

@@ -77,7 +77,7 @@ function columns(all) {
     const title = svg(
       "title",
       `${transition.group}, ${timeOf(transition)}: `,
-      transition.evidence || transition.cause,
+      describeCause(transition),
     );
     if (!isUnplanned(transition))
       return svg("g.column", title, svg("rect.planned", { x, y: ground + 4, width: 6, height: 3 }));
@@ -145,9 +145,16 @@ function bar(transition, scale) {
     html(
       "p.dim",
       timestamp(transition.at),
-      ` · ${describeMove(transition)} · ${transition.evidence || transition.cause}`,
+      ` · ${describeMove(transition)} · ${describeCause(transition)}`,
     ),
   );
+}
+
+// The stored evidence does not say whose heartbeat was missing. See evidence.py.
+function describeCause({ evidence, cause, moves }) {
+  if (!evidence?.startsWith("no heartbeat for ")) return evidence || cause;
+  const owners = [...new Set(moves.map((move) => move.old_owner).filter(Boolean))];
+  return `${owners.length === 1 ? owners[0] : "a previous owner"} sent ${evidence}`;
 }
 
 function describeMove(transition) {

@@ -80,6 +80,7 @@ def test_a_probe_result_is_recorded_but_causes_no_failover(cluster):
     text = cluster.state.history[cluster.group][-1].evidence
     assert text.startswith("no heartbeat for ")
     assert text.endswith("; tcp 10.0.0.5:9001 refused")
+    assert f"b is primary under term 2 (its predecessor a sent {text})" in summary_for(cluster, "b")
 
 
 def test_a_member_is_explained_without_the_probes_of_a_similar_name(cluster):

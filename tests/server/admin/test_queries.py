@@ -27,7 +27,8 @@ async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
         assert status.groups[0].slots[0].owner == "gateway-1"
         assert list(status.warnings) == [
             "node n3 has not reported for 60 s",
-            "payments: no standby is eligible: if the primary fails, no member takes over",
+            "payments: no standby is eligible: if the primary fails, no member takes over; "
+            "start another member, or see: coordctl explain payments",
         ]
         assert [one.message for one in status.warning_details] == status.warnings
         assert [(one.code, one.node, one.group) for one in status.warning_details] == [
@@ -175,7 +176,7 @@ async def test_a_manual_group_without_a_primary_shows_the_proposed_member(servin
         env.node.pass_ms(100)
         status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert list(status.warnings)[:2] == [
-            "payments: no primary since gateway-1 left (expired)",
+            "payments: no primary since gateway-1 left (expired); see: coordctl explain payments",
             "payments: proposed successor is gateway-2 (no known data loss): coordctl "
             "failover payments --to gateway-2",
         ]

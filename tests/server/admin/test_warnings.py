@@ -59,7 +59,9 @@ def test_a_member_without_an_address_has_a_warning_if_the_group_has_a_router(nod
 
 def test_an_empty_group_has_no_primary_yet(node: Any) -> None:
     node.create("g")
-    assert warnings(node) == ["no primary yet: no eligible member has joined"]
+    assert warnings(node) == [
+        "no primary yet: no eligible member has joined; start one with the SDK or coord-agent"
+    ]
 
 
 def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
@@ -69,7 +71,8 @@ def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
     session = node.state.session_of("g", "b")
     node.member_reports[session.handle] = Report(health=2, detail="no disk")
     assert warnings(node) == [
-        "no standby is eligible: if the primary fails, no member takes over",
+        "no standby is eligible: if the primary fails, no member takes over; "
+        "start another member, or see: coordctl explain g",
         "b reports itself failed: no disk",
     ]
 
@@ -81,7 +84,7 @@ def test_a_manual_group_without_a_primary_names_the_command(node: Any) -> None:
     join(node, "b")
     node.pass_ms(600)
     assert warnings(node) == [
-        "no primary since a left (expired)",
+        "no primary since a left (expired); see: coordctl explain g",
         "failover is manual; choose with: coordctl failover g --to MEMBER",
     ]
 
@@ -172,7 +175,10 @@ def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
     for name, progress in (("a", 1000), ("b", 5)):
         join(node, name)
         node.member_reports[node.state.session_of("g", name).handle] = Report(progress=progress)
-    assert warnings(node) == ["no standby is eligible: if the primary fails, no member takes over"]
+    assert warnings(node) == [
+        "no standby is eligible: if the primary fails, no member takes over; "
+        "start another member, or see: coordctl explain g"
+    ]
 
 
 def test_failover_advice_names_the_vacant_slot(one_node: Any) -> None:
