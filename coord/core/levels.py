@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
-FEATURE_LEVEL = 11
+FEATURE_LEVEL = 12
 """The highest level that this version supports."""
 
 ALWAYS = 0
@@ -53,6 +53,8 @@ LOCK_OPTIONS_LEVEL = 10
 """A lock can create a temporary group and have a minimum hold."""
 FORCED_RESTART_LEVEL = 11
 """A restart can accept the loss of what the successor lacks."""
+COPY_LEVEL = 12
+"""Receipts tell a copy of the cluster at other addresses from a rollback."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""
