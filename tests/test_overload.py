@@ -43,7 +43,7 @@ async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
 
 
 @pytest.mark.slow
-async def test_while_primaries_wait_a_new_member_connects_later_but_within_its_timeout():
+async def test_in_a_busy_loop_a_new_member_connects_later_but_within_its_timeout():
     meter, connecting = LoadMeter(), []
 
     async def connect(wait_s):
@@ -51,8 +51,7 @@ async def test_while_primaries_wait_a_new_member_connects_later_but_within_its_t
             connecting.append(wait_s)
 
     await connect(60)
-    meter.keep_measuring()
-    meter.primaries_wait()
+    await be_late(meter, STREAMS_MIN, turns=4)
     await asyncio.gather(connect(30), connect(0))
     assert connecting == [60, 0, 30]
 
@@ -61,7 +60,6 @@ async def test_only_a_loop_with_many_members_makes_spare_connections_take_turns(
     meter = LoadMeter()
     assert [meter.admit_spare(), meter.admit_spare()] == [True, True]
     meter.keep_measuring()
-    meter.primaries_wait()
     assert not all(meter.admit_spare() for _ in range(100))
     await eventually(meter.admit_spare)
 

@@ -280,7 +280,6 @@ class LeaseTracker:
         self.is_lock = False
         """The nodes treat the session as one use of a lock, which serves from its grant."""
         self._ran_out_at: MemberMs | None = None
-        self._has_turn: Callable[[int, int, bool], bool] = lambda left_ms, lease_ms, primary: True
         self._promote_at: MemberMs | None = None
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
@@ -376,7 +375,7 @@ class LeaseTracker:
         times = []
         if self._sending:
             due = (
-                None if self._pace.awaits_turn else self._next_heartbeat_at(),
+                self._next_heartbeat_at(),
                 self._promise_ends_at,
                 self._promote_at,
                 self.failsafe.wake_at,
@@ -421,16 +420,9 @@ class LeaseTracker:
 
     # Settings and reports. They take effect with the next event.
 
-    def attach(
-        self,
-        node_ms: Callable[[], NodeMs],
-        take_turn: Callable[[int, int, bool], bool],
-        *,
-        awaits_start: bool,
-    ) -> None:
-        """Promises run on the clock `node_ms`. `take_turn` tells whether a heartbeat that is due
-        may be sent. If not, `tick` must be called when it may."""
-        self.failsafe.node_ms, self._has_turn, self.awaits_start = node_ms, take_turn, awaits_start
+    def attach(self, node_ms: Callable[[], NodeMs], *, awaits_start: bool) -> None:
+        """Promises run on the clock `node_ms`."""
+        self.failsafe.node_ms, self.awaits_start = node_ms, awaits_start
 
     def set_timeouts(self, release_timeout_ms: int | None, factor: float) -> None:
         """From the roles. Those of an older node have no release timeout."""
@@ -457,11 +449,10 @@ class LeaseTracker:
         ended_ms, self._ran_out_at = self._ran_out_at, None
         return ended_ms
 
-    def set_overloaded(self, overloaded: bool, *, takes_turns: bool = False) -> None:
+    def set_overloaded(self, overloaded: bool) -> None:
         """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
         because promises would cost more than the heartbeats."""
         self._pace.overloaded = overloaded and self.failsafe.view is None and not self.is_lock
-        self._pace.takes_turns = takes_turns
 
     # Events.
 
@@ -637,9 +628,7 @@ class LeaseTracker:
             last = self._leaving and not self.stopping
             if stopping.released and self.session is not None and not last:
                 release = self._release(slot, term, stepping_down=stopping.stepping_down)
-                if self._pace.takes_turns and now >= self.authority.until_ms:
-                    self._repeat_at = now  # It goes with the next heartbeat.
-                elif now >= self._pace.rests_until:
+                if now >= self._pace.rests_until:
                     actions += release
             actions += self._after_work_stopped()
         return actions + self._due(now)
@@ -736,18 +725,10 @@ class LeaseTracker:
             usable_ms = self.lease_ms - self.failsafe.stop_margin_ms()
             wait_ms = self._pace.primary_interval_ms(self.session or b"", usable_ms)
         else:
-            wait_ms = self.lease_ms * (3 if self._pace.takes_turns else 4) // 6
+            wait_ms = self.lease_ms * 2 // 3
         if self._wall_offset_ms is not None:
             wait_ms = overload_wait_ms(int(since) + self._wall_offset_ms, wait_ms, self.lease_ms)
         return max(self._heartbeat_at, self._pace.rests_until, since + wait_ms)
-
-    def _take_turn(self, now: MemberMs) -> bool:
-        if self.failsafe.view is not None or self.is_lock:
-            return True
-        margin_ms = self.failsafe.stop_margin_ms() if self._terms else 0
-        left_ms = (self._deadline or self._opened_at + self.lease_ms) - now - margin_ms
-        works = bool(self._terms or self._offered or self.stopping) and left_ms > 0
-        return self._has_turn(left_ms, self.lease_ms - margin_ms, works)
 
     def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
@@ -761,9 +742,7 @@ class LeaseTracker:
         stuck = self._stopping.is_overdue(now, self.release_timeout_ms)
         self._sending = self.session is not None and not self._closing and not stuck
         if self._sending:
-            is_due = now >= self._next_heartbeat_at()
-            self._pace.awaits_turn = is_due and not self._take_turn(now)
-            if is_due and not self._pace.awaits_turn:
+            if now >= self._next_heartbeat_at():
                 actions += self._send_heartbeat(now)
             if self.failsafe.view is not None:
                 actions += self._run_failsafe(now)
@@ -803,8 +782,7 @@ class LeaseTracker:
         if not self._candidates or self._leaving or self._deadline is None:
             return []
         # Work that starts on a lease at risk would most likely be stopped again.
-        queued = self._pace.overloaded and self._pace.takes_turns
-        if self._deadline - now <= self.lease_ms // (2 if queued else 3):
+        if self._deadline - now <= self.lease_ms // 3:
             return []
         if not self.failsafe.may_take_up():
             return []

@@ -35,7 +35,7 @@ class LoadMeter:
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self._loop = loop
         self._streams: set[Hashable] = set()
-        self._since_s = self._crowded_until_s = self._busy_until_s = self._queued_until_s = -inf
+        self._since_s = self._crowded_until_s = self._busy_until_s = -inf
         self._spare_s = -inf
         self.crowded = False
         """Whether the loop has had many streams lately."""
@@ -54,9 +54,7 @@ class LoadMeter:
 
     @property
     def overloaded(self) -> bool:
-        return self.late_s > LATE_S or (
-            self.crowded and asyncio.get_running_loop().time() < self._queued_until_s
-        )
+        return self.late_s > LATE_S
 
     @property
     def slowed_by_members(self) -> bool:
@@ -77,10 +75,6 @@ class LoadMeter:
         # In overload, few streams may get a turn.
         if len(self._streams) >= (STREAMS_MIN // 4 if self.overloaded else STREAMS_MIN):
             self.keep_measuring()
-
-    def primaries_wait(self) -> None:
-        """Holding their heartbeats back keeps the loop on time, but leaves no room for more."""
-        self._queued_until_s = self._busy_until_s = asyncio.get_running_loop().time() + WINDOW_S
 
     def keep_measuring(self) -> None:
         now_s = asyncio.get_running_loop().time()

@@ -37,7 +37,7 @@ async def test_a_spare_stream_that_could_not_connect_stops_trying(many_members):
         pool = StreamFactory(
             [endpoint], tls=None, token=None, clock=SystemClock(), rng=FixedRandom()
         )
-        paths = Paths(pool, None, ended, None, None)
+        paths = Paths(pool, None, ended)
         if many_members:
             paths.load.keep_measuring()
         try:

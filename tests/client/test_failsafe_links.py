@@ -39,7 +39,7 @@ if os.fork() == 0:
 
 def new_runner(member, addresses, tracker, pool, registration=None):
     registration = registration or Registration(member_pb2.Open(), None, None, pool.cluster)
-    tracker.attach(pool.clock.node_ms, lambda *_: True, awaits_start=False)
+    tracker.attach(pool.clock.node_ms, awaits_start=False)
     return FailsafeRunner(
         "payments", member, addresses, tracker, registration, pool, lambda _: None
     )

@@ -9,9 +9,6 @@ from coord.interfaces import MemberMs
 class Pace:
     def __init__(self) -> None:
         self.overloaded = False
-        self.takes_turns = False
-        """Its process orders the heartbeats of many members, which needs no guessing."""
-        self.awaits_turn = False
         self.awaits_answer = False
         """No answer has come since the last heartbeat. One to an earlier heartbeat counts, because
         the last may have gone to a node that has failed."""
@@ -28,7 +25,7 @@ class Pace:
         self.rests_until = MemberMs(0)
         if not self.awaits_answer:
             self.awaits_answer = True
-            self._sent_ms = now if self.overloaded and not self.takes_turns else None
+            self._sent_ms = now if self.overloaded else None
 
     def answered(self, now: MemberMs, sent_ms: MemberMs) -> None:
         self.awaits_answer, self.renewed_at = False, sent_ms
@@ -43,8 +40,6 @@ class Pace:
         Even the longest leaves time for an answer that is a little later than the last.
         """
         least_ms, most_ms = usable_ms * 5 // 12, usable_ms * 9 // 10 - self._answer_ms
-        if self.takes_turns:
-            return least_ms
         range_ms = usable_ms // 6 + 4 * max(0, self._answer_ms - usable_ms // 15)
         return max(least_ms, min(most_ms, least_ms + range_ms * sum(session[-1:]) // 255))
 

@@ -132,10 +132,9 @@ class SessionRunner:
             on_error=lambda error: self._joiner.handle_error(error),
             on_hedge=lambda: self._run_actions(tracker.hedge(self._now())),
             lease=tracker.lease,
-            on_turn=lambda: self._run_actions(tracker.tick(self._now())),
         )
         awaits_start = on_promote is not None
-        tracker.attach(pool.clock.node_ms, self._streams.take_turn, awaits_start=awaits_start)
+        tracker.attach(pool.clock.node_ms, awaits_start=awaits_start)
         self.monitor = ConnectionMonitor(self._name, tracker, pool, lambda: self.leaving)
         self._background: list[asyncio.Task[None]] = []
         self._joiner: Joiner = Joiner(
@@ -333,7 +332,7 @@ class SessionRunner:
         """All slots are lost together, so only the first demotion leads to a report."""
         if (ended_ms := self.tracker.take_expiry()) is None:
             return
-        many = self._streams.takes_turns and self._streams.overloaded
+        many = self._streams.load.crowded and self._streams.overloaded
         stall = self._stalls.lease_ran_out(ended_ms, one_of_many=many)
         if stall and not self._streams.overloaded:  # A report costs a call and two log entries.
             self.report_loss(slot, term, stall)
@@ -512,8 +511,7 @@ class SessionRunner:
         self._streams.load.handled_s += thread_cpu_s() - started_s
 
     def _follow_load(self) -> None:
-        streams = self._streams
-        self.tracker.set_overloaded(streams.overloaded, takes_turns=streams.takes_turns)
+        self.tracker.set_overloaded(self._streams.overloaded)
 
     def _ready(self, grant: Grant) -> None:
         self.changes.notify()

@@ -11,8 +11,7 @@ from coord.api.v1 import member_pb2
 from coord.client.transport import hedging
 from coord.client.transport.path_search import NEVER_MS, PathSearch
 from coord.client.transport.paths import Paths, StreamPath
-from coord.client.transport.send_queue import LEASE_MIN_MS
-from coord.client.transport.stream import GrpcStream, SessionStream, StreamFactory
+from coord.client.transport.stream import SessionStream, StreamFactory
 from coord.errors import CoordError
 from coord.interfaces import MemberMs
 from coord.net.overload import LoadMeter
@@ -35,16 +34,15 @@ class HedgedStreams:
         on_error: Callable[[CoordError], None],
         on_hedge: Callable[[], None],
         lease: Callable[[], hedging.Lease | None],
-        on_turn: Callable[[], None] = lambda: None,
     ) -> None:
         """`on_connected` is called for each new main stream, to resend unanswered requests.
-        `on_hedge` must send a heartbeat with `hedge`, and `on_turn` must call `take_turn` again."""
+        `on_hedge` must send a heartbeat with `hedge`."""
         self._pool = pool
         self._on_message = on_message
         self._on_connected = on_connected
         self._on_error = on_error
         self._lease = lease
-        self._paths = Paths(pool, self._handle_response, self._handle_end, on_turn, self._move)
+        self._paths = Paths(pool, self._handle_response, self._handle_end)
         self._search = PathSearch(pool, self._paths, lease, on_hedge)
         self._roles_mark = 0
         """Identifies the last Roles message received, so that a new node need not resend it."""
@@ -73,30 +71,6 @@ class HedgedStreams:
         """Whether this process is, or the main stream's node has said so within a lease."""
         until_ms = self._overloaded_until_ms
         return self.load.overloaded or (until_ms > 0 and self._now() < until_ms)
-
-    @property
-    def takes_turns(self) -> bool:
-        return self._paths.takes_turns
-
-    def take_turn(self, left_ms: int, lease_ms: int, primary: bool) -> bool:
-        """See `SendQueue.take_turn`. Members that share a stream have one message for all."""
-        main = self._paths.main
-        if main is None or not isinstance(main.stream, GrpcStream) or lease_ms < LEASE_MIN_MS:
-            self._paths.leave_queue()
-            return True
-        return self._paths.queue.take_turn(
-            self._paths.sender,
-            main.stream.endpoint,
-            left_ms / 1000,
-            lease_ms / 1000,
-            primary=primary,
-        )
-
-    def _move(self, endpoint: str) -> None:
-        if (path := self._paths.working(endpoint)) and path is not self._paths.main:
-            self._paths.make_main(path)
-            self._search.end()
-        self._on_connected()
 
     def connect(self) -> None:
         """Opens the main stream, now or as soon as a node's backoff has ended."""
@@ -165,8 +139,6 @@ class HedgedStreams:
         if not request.HasField("beats"):
             main.stream.put(request)
             return
-        if paths.sender.node is not None and (lease := self._lease()) and lease.failsafe:
-            paths.leave_queue()
         if hedge:
             if path := search.next_path(main, now):
                 endpoint = path.stream.endpoint
@@ -203,7 +175,6 @@ class HedgedStreams:
             heartbeat.roles_mark, path.sequence = self._roles_mark, heartbeat.sequence
         # Waiting costs as much as an acknowledgement, and tells a patient member nothing new.
         patient = path.waiting or self.overloaded or now < self._paths.slow_until_ms
-        patient |= self.takes_turns
         # In a long outage, only Waiting shows that a connection need not be replaced.
         long_outage = self._lease_has_ended(now - self._paths.lease_ms)
         request.beats.accept_waiting = long_outage or not (patient or self._search.attempts)
@@ -252,10 +223,6 @@ class HedgedStreams:
             self._overloaded_until_ms = now + paths.lease_ms if response.acks.overloaded else 0
             paths.most_nodes_busy = response.acks.most_nodes_busy
             paths.answer_ms = now - path.sent_ms
-        if kind == "acks" and paths.sender.node is not None:
-            paths.queue.answered(paths.sender, stream.endpoint, overloaded=response.acks.overloaded)
-        elif kind == "closed":
-            paths.leave_queue()
         self._on_message(response)
         if late and path is paths.main and not was_main:
             self._on_connected()  # The releases went to the old path.
@@ -304,8 +271,6 @@ class HedgedStreams:
             return
         if path is self._paths.main:
             self._paths.main, self.nodes_failing = None, True
-            if self.takes_turns:
-                self._paths.queue.stream_failed(self._paths.sender)
             if not stream.connected and any(map(self._pool.is_connected, self._pool.endpoints)):
                 stream.discard_connection()  # Otherwise gRPC would go on connecting.
             if error is not None:

@@ -49,9 +49,8 @@ class Unanswered:
     def any(self, now_s: float) -> bool:
         return any(now_s < until_s for _, _, until_s in self._attempts.copy().values())
 
-    def is_full(self, endpoint: str, now_s: float, *, new: bool, few: bool = False) -> bool:
-        """`few`: no node answers any member, so one attempt tells as much as many."""
-        room = 2 if few else UNANSWERED_NEW_MAX if new else UNANSWERED_MAX
+    def is_full(self, endpoint: str, now_s: float, *, new: bool) -> bool:
+        room = UNANSWERED_NEW_MAX if new else UNANSWERED_MAX
         # A copy, because other threads change it.
         for attempt, (other, is_new, until_s) in self._attempts.copy().items():
             if now_s >= until_s:

@@ -107,7 +107,7 @@ class PathSearch:
         main = self._paths.main
         if main is None or now >= lease.ends_ms:
             return 0
-        if wait_ms := self._overload_patience_ms(main, now):
+        if wait_ms := self._overload_patience_ms(now):
             return wait_ms
         untried = self._untried(main)
         if not self._available(untried) and (
@@ -125,13 +125,10 @@ class PathSearch:
         wait_ms = max(late_ms, int(main.stream.responsive_s() * 1000))
         return min(left_ms, wait_ms) if wait_ms > READ_S * 1000 else 0
 
-    def _overload_patience_ms(self, main: StreamPath, now: int) -> int:
+    def _overload_patience_ms(self, now: int) -> int:
         """If this process or the other nodes are overloaded, no path is faster. Then only a sign
         that this one is dead leads to an attempt."""
         paths = self._paths
-        if paths.takes_turns:
-            search = paths.queue.needs_search(paths.sender, (now - main.sent_ms) / 1000)
-            return 0 if search or self.attempts else paths.lease_ms // OVERLOAD_SHARE
         if not (paths.load.overloaded or paths.most_nodes_busy):
             return 0
         return max(0, max(path.sent_ms for path in paths.all()) + 2 * paths.answer_ms - now)
@@ -209,9 +206,8 @@ class PathSearch:
         return lease is None or lease.ends_ms - self._now() <= lease.length_ms // LAST_CHANCE_SHARE
 
     def _is_full(self, endpoint: str, *, new: bool = False) -> bool:
-        few = self._paths.takes_turns and self._paths.queue.all_silent
         now_s = self._pool.clock.engine_s()
-        return self._pool.unanswered.is_full(endpoint, now_s, new=new, few=few)
+        return self._pool.unanswered.is_full(endpoint, now_s, new=new)
 
     def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()

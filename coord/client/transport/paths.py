@@ -1,12 +1,10 @@
 """A member's open streams, a main one and spare ones, and what is known about each of them."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 
 from coord.api.v1 import member_pb2
 from coord.client.transport import hedging
-from coord.client.transport.send_queue import Sender, SendQueue
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.interfaces import MemberMs
 from coord.net.overload import LoadMeter
@@ -36,15 +34,7 @@ class StreamPath:
 class Paths:
     """Opens and closes the streams, and judges from their silence which ones still work."""
 
-    def __init__(
-        self,
-        pool: StreamFactory,
-        on_message: OnMessage,
-        on_end: OnEnd,
-        on_turn: Callable[[], None],
-        on_move: Callable[[str], None],
-    ) -> None:
-        self.sender = Sender(on_turn, self._spare_endpoints, on_move)
+    def __init__(self, pool: StreamFactory, on_message: OnMessage, on_end: OnEnd) -> None:
         self._pool = pool
         self._on_message = on_message
         self._on_end = on_end
@@ -65,23 +55,6 @@ class Paths:
     @cached_property
     def load(self) -> LoadMeter:
         return LoadMeter.of_members()
-
-    @cached_property
-    def queue(self) -> SendQueue:
-        return SendQueue.of_members(str(self._pool.endpoints.cluster.identity))
-
-    @property
-    def takes_turns(self) -> bool:
-        return self.sender.node is not None and self.queue.serves(self.sender)
-
-    def leave_queue(self) -> None:
-        if self.sender.node is not None:
-            self.queue.remove(self.sender)
-
-    def _spare_endpoints(self) -> list[str]:
-        """Those of the spare streams that seem to work."""
-        working = (path.stream for path in self.spares if path.silent_since_ms is None)
-        return [stream.endpoint for stream in working if stream.connected]
 
     def all(self) -> list[StreamPath]:
         return [self.main, *self.spares] if self.main else list(self.spares)
@@ -149,7 +122,6 @@ class Paths:
     async def close(self) -> None:
         streams = [path.stream for path in self.all()]
         self.main, self.spares = None, []
-        self.leave_queue()
         for stream in streams:
             self._pool.unanswered.discard(stream)
             stream.close()
