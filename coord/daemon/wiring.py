@@ -355,7 +355,7 @@ def _build_report(parts: _Parts, started_ms: NodeMs) -> peer_pb2.NodeReport:
     if parts.transport is not None:
         round_trips_ms = [link.round_trip_ms for link in parts.transport.connected.values()]
         report.round_trip_ms = max(round_trips_ms, default=0.0)
-    for part in (parts.acks, parts.config_monitor, parts.credentials):
+    for part in (parts.acks, parts.config_monitor, parts.credentials, parts.transport):
         if part is not None:
             part.add_to_report(report)
     return report

@@ -61,6 +61,7 @@ class Link(asyncio.Protocol):
         """Resolves to True when the link is ready, or to False if it is lost before that."""
         self.takes_fragments = False
         """The other side's release knows them."""
+        self.has_received = False
         self.silent_ticks = 0
         self.sent_since_tick = False
         """Something was sent since the last tick."""
@@ -129,7 +130,7 @@ class Link(asyncio.Protocol):
     # ---- receiving ----
 
     def data_received(self, data: bytes) -> None:
-        self.silent_ticks = 0
+        self.silent_ticks, self.has_received = 0, True
         received = self._received
         received += data
         start, size = 0, len(received)

@@ -54,6 +54,8 @@ a clock, so that after a stall of this process pending frames are read before a 
 WARNINGS_MAX = 16
 """While there is no link, this many distinct warnings are logged for each peer, and for all unknown
 peers together. Further ones are rate-limited."""
+REFUSAL_KEPT_S = 3.0
+"""Each dial repeats a refusal, so a peer without a newer one is no longer known to run."""
 
 _REMOVED = (
     "this node was removed from the cluster; to rejoin, it must start with an empty data directory"
@@ -113,6 +115,9 @@ class PeerLinks:
         self._removed: frozenset[bytes] = frozenset()
         self._tasks: set[asyncio.Task[None]] = set()
         self._warnings: dict[NodeName | None, set[str]] = {}
+        self._refusals: dict[NodeName, dict[bool, tuple[float, str]]] = {}
+        """For nodes of the cluster that have no link: the time and reason of the last refusal by
+        that peer (True), and by this node (False)."""
         self._limited_log = RateLimitedLog(log)
         self._listeners: list[Listener] = []
 
@@ -126,6 +131,13 @@ class PeerLinks:
         that travel in `fragments`."""
         link = self._links.get(peer)
         return link is not None and link.send(envelope, flush=flush)
+
+    def add_to_report(self, report: peer_pb2.NodeReport) -> None:
+        oldest_s = asyncio.get_running_loop().time() - REFUSAL_KEPT_S * self._timeout_factor
+        for peer, refusals in self._refusals.items():
+            for by_peer, (at_s, reason) in refusals.items():
+                if at_s > oldest_s:
+                    (report.refused_by if by_peer else report.refused)[peer] = reason
 
     def reload_tls(
         self, tls: tuple[ssl.SSLContext, ssl.SSLContext], *, reconnect: bool = False
@@ -174,6 +186,7 @@ class PeerLinks:
     def update_peers(self, addresses: Mapping[NodeName, str], removed: Iterable[bytes]) -> None:
         """Sets the cluster's nodes. A `removed` incarnation is refused whenever it connects."""
         self._addresses, self._removed = addresses, frozenset(removed)
+        self._refusals.clear()
         for peer in self._dialers.keys() - addresses.keys():
             self._dialers.pop(peer).cancel()
         for peer, link in list(self._links.items()):
@@ -227,9 +240,24 @@ class PeerLinks:
                     ssl=self._tls[1] if self._tls else None,
                     server_hostname=peer if self._tls else None,
                 )
-                return await link.established
+                if await link.established:
+                    return True
+            if self._tls and not link.has_received:
+                # In TLS 1.3, the dialer's handshake ends before its certificate is checked.
+                reason = (
+                    f"it closes the connection after the TLS handshake: check that the "
+                    f"certificate of {self.name} is valid, and that {peer} has its CA"
+                )
+                self._note_refusal(peer, reason, by_peer=True)
+            return False
         except (OSError, ValueError) as error:
             self._warn("cannot reach node", peer, f"{address}: {str(error) or 'no answer'}")
+            if isinstance(error, ssl.SSLCertVerificationError):
+                self._note_refusal(
+                    peer,
+                    f"the certificate at {address} is not accepted ({error.verify_message}): "
+                    f"check that address, the certificate, and the CA file of {self.name}",
+                )
             return False
         finally:
             if not link.ready:
@@ -289,6 +317,7 @@ class PeerLinks:
         # Only a node that was dialed or has identified itself may refuse, or remove, this one.
         if envelope.HasField("refusal") and (link.peer or link.dialed):
             self._warn("refused by node", link.peer or link.dialed, envelope.refusal.reason)
+            self._note_refusal(link.peer or link.dialed, envelope.refusal.reason, by_peer=True)
             link.abort()
             if envelope.refusal.removed and self._on_removed is not None:
                 self._on_removed(envelope.refusal.reason)
@@ -322,6 +351,9 @@ class PeerLinks:
         reason = self._why_refuse(link, peer, hello)
         if reason is not None:
             self._warn("refused a node", peer, reason)
+            # A stranger that uses a node's name says nothing about that node.
+            is_peer = hello.cluster_id == self._hello.cluster_id and self._is_certified(link, peer)
+            self._note_refusal(link.dialed or (peer if is_peer else None), reason)
             link.close_with(_refusal(reason, removed=hello.incarnation in self._removed))
         elif not self._prefers(link, peer):
             link.abort()
@@ -350,9 +382,7 @@ class PeerLinks:
                 f"the cluster is already running, run: coordctl node add {peer} "
                 f"--peer HOST:PORT --api HOST:PORT --http HOST:PORT"
             )
-        if self._tls is not None and not identifies_node(
-            link.certified_names(), peer, self.node_wildcard
-        ):
+        if not self._is_certified(link, peer):
             return f"the certificate presented is not valid for node {peer}"
         if hello.to != self.name or link.dialed not in (None, peer):
             return (
@@ -369,6 +399,14 @@ class PeerLinks:
                 "equal on all nodes"
             )
         return self._on_hello(peer, hello) if self._on_hello is not None else None
+
+    def _is_certified(self, link: Link, peer: NodeName) -> bool:
+        return not self._tls or identifies_node(link.certified_names(), peer, self.node_wildcard)
+
+    def _note_refusal(self, peer: NodeName | None, reason: str, *, by_peer: bool = False) -> None:
+        if peer in self._dialers and peer not in self._links:
+            now_s = asyncio.get_running_loop().time()
+            self._refusals.setdefault(peer, {})[by_peer] = (now_s, reason[:500])
 
     def _prefers(self, link: Link, peer: NodeName) -> bool:
         """Whether `link` should replace the current one. Both nodes of a pair reach the same
@@ -392,6 +430,7 @@ class PeerLinks:
         self._links[peer] = link
         self._disconnected.setdefault(peer, asyncio.Event()).clear()
         self._warnings.pop(peer, None)
+        self._refusals.pop(peer, None)
         self._on_connected(peer)
 
     def _remove_link(self, peer: NodeName) -> None:
