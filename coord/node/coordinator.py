@@ -7,6 +7,7 @@ batches grow with the load.
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
@@ -59,6 +60,8 @@ REPORT_GAP_S = 0.1
 CALM_REPORTS = 4
 """A busy leader stays so for this many reports, in which the members that have waited can renew."""
 QUORUM_CHECK_S = 0.25
+HANDOVERS_KEPT = 8
+"""More than a node can make between two reports."""
 NOT_STARTED = EngineStatus(
     role=RaftRole.FOLLOWER,
     leader=None,
@@ -151,6 +154,7 @@ class Coordinator:
         self.apply_monitor = ApplyMonitor(scaled(CHECK_MS))
         self.timeout_factor = timeout_factor
         self.draining = False
+        self._handover_terms: deque[int] = deque(maxlen=HANDOVERS_KEPT)
         self.waiting_for: tuple[NodeName, ...] = ()
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
         self._quorum_seen_s: float | None = None
@@ -344,6 +348,8 @@ class Coordinator:
         self._calm_reports = 0 if is_busy else self._calm_reports + 1
         self._replica.leader.busy = self._calm_reports < CALM_REPORTS
         report.snapshot_problem = self._replica.snapshot_problem
+        report.stopping = self.draining
+        report.handover_terms.extend(self._handover_terms)
         report.streams = len(self._waiters.streams)
         self.state_check.add_to_report(report)
         self.cluster_clock.add_to_report(report)
@@ -604,7 +610,10 @@ class Coordinator:
 
     def transfer_leadership(self, to: NodeName | None) -> bool:
         self._wake.set()
-        return self._engine.transfer_leadership(to)
+        term, has_begun = self.header().raft_term, self._engine.transfer_leadership(to)
+        if has_begun and term not in self._handover_terms:
+            self._handover_terms.append(term)
+        return has_begun
 
     # ---- shutdown ----
 
@@ -618,6 +627,8 @@ class Coordinator:
                     while self.status().role is RaftRole.LEADER:
                         self.transfer_leadership(None)
                         await asyncio.sleep(0.02)
+        if self._started:
+            self._send_report(self._others)
 
     def close(self) -> None:
         """Stops the threads. Call it after `run` has ended. Raises DiskHangs."""

@@ -359,6 +359,8 @@ async def test_a_draining_leader_hands_over_until_it_succeeds_or_its_time_is_up(
     for _ in range(2):
         await leader.coordinator.drain()
     assert transfer.mock_calls == [call("n3"), call(None), call(None)]
+    _, last = leader.talk("node_report")[-1]
+    assert (last.stopping, len(last.handover_terms)) == (True, 1)
 
 
 # ---- reports ----

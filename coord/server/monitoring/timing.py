@@ -40,7 +40,7 @@ SAMPLES_MIN: Final = 30
 STALLS_MIN: Final = 5
 """Stalls in ten minutes. Fewer are ignored as outliers."""
 ELECTIONS_WARNING: Final = 4
-"""Elections in ten minutes that cause a warning. A rolling upgrade of three nodes takes three."""
+"""Unplanned elections in ten minutes that cause a warning."""
 DRIFT_SAMPLES_MIN: Final = 240
 """Samples needed to compare clocks. Reports arrive up to about 20 ms late, which must not be
 mistaken for drift."""
@@ -63,6 +63,8 @@ class Measurements:
     """From a heartbeat's arrival until it is acknowledged."""
     stall_ms: int = 0
     elections: int = 0
+    handovers: int = 0
+    """Those of the elections that an operator caused, by a command or by stopping the leader."""
     drift_ppm: int = 0
     """The rate at which another node's clock drifts from this node's."""
     drifting_node: str = ""
@@ -79,6 +81,8 @@ class SampleWindow:
         self._samples = self._busy_samples = 0
         self._syncs: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=WINDOW))
         self._raft_terms: deque[int] = deque(maxlen=WINDOW)
+        self._handover_terms: set[int] = set()
+        """The Raft terms in the window whose leader was told to hand over."""
         self._clocks: dict[str, deque[tuple[int, int]]] = {}
         """Per node, pairs of (this node's clock, its offset from that node's clock), in ms."""
         self._reports: list[peer_pb2.NodeReport] = []
@@ -86,19 +90,26 @@ class SampleWindow:
     def add(
         self, now_ms: int, raft_term: int, reports: Iterable[tuple[peer_pb2.NodeReport, int]]
     ) -> None:
-        """`reports`: each node's newest report, with its age in ms."""
+        """`reports`: each node's newest report, with its age in ms. `raft_term`: 0 if unknown."""
         self._samples += 1
-        self._raft_terms.append(raft_term)
+        if raft_term:
+            self._raft_terms.append(raft_term)
         self._reports = []
         for report, age_ms in reports:
             self._reports.append(report)
             self._syncs[report.node].append(report.sync_ms)
             self._record_clock_offset(now_ms - age_ms, report)
+            self._handover_terms.update(report.handover_terms)
+        oldest = self._ended_terms().start
+        self._handover_terms = {term for term in self._handover_terms if term >= oldest}
         busy = 2 * sum(report.busy_with_members for report in self._reports) > len(self._reports)
         self._busy_samples = self._busy_samples + 1 if busy else 0
         for removed in self._syncs.keys() - {report.node for report in self._reports}:
             del self._syncs[removed]
             self._clocks.pop(removed, None)
+
+    def _ended_terms(self) -> range:
+        return range(self._raft_terms[0], self._raft_terms[-1]) if self._raft_terms else range(0)
 
     def _record_clock_offset(self, received_ms: int, report: peer_pb2.NodeReport) -> None:
         offsets = self._clocks.setdefault(report.node, deque(maxlen=WINDOW))
@@ -123,7 +134,8 @@ class SampleWindow:
             majority_sync_ms=median_high(syncs_ms),
             ack_ms=max((report.ack_ms for report in reports), default=0.0),
             stall_ms=max(stalls, default=0),
-            elections=self._raft_terms[-1] - self._raft_terms[0],
+            elections=len(self._ended_terms()),
+            handovers=sum(term in self._ended_terms() for term in self._handover_terms),
             drift_ppm=drift_ppm,
             drifting_node=drifting_node,
             busy=self._busy_samples >= BUSY_SAMPLES,
@@ -209,11 +221,11 @@ def find_violations(
             f"are repeatedly late, by {worst.delay_ms} ms at a lease of "
             f"{format_duration(worst.lease_ms)}; {advise(worst.group, worst.delay_ms)}",
         )
-    if measured.elections >= ELECTIONS_WARNING:
+    if (elections := measured.elections - measured.handovers) >= ELECTIONS_WARNING:
         yield ClusterCode.FREQUENT_ELECTIONS(
-            f"{measured.elections} elections in ten minutes: followers time out on the leader",
-            "; check the machines and network, or raise timing.election_min and "
-            "timing.election_max",
+            f"{elections} elections in ten minutes that no operator asked for",
+            "; see the nodes' logs. If the leaders kept running, check their disks, machines and "
+            "network, or raise timing.election_min and timing.election_max",
         )
     if measured.drift_ppm > timing.max_clock_drift_ppm:
         yield ClusterCode.CLOCK_DRIFT(
@@ -266,7 +278,8 @@ class TimingMonitor:
             for report in self._coordinator.nodes()
             if 0 <= (age_ms := silent_ms.get(NodeName(report.node), -1)) < 2_000 * SAMPLE_INTERVAL_S
         ]
-        raft_term = self._coordinator.header().raft_term
+        # A node that has just started does not know the cluster's term yet.
+        raft_term = self._coordinator.header().raft_term if self._coordinator.status().quorum else 0
         self._window.add(self._clock.node_ms(), raft_term, reports)
 
     def evaluate(self) -> tuple[admin_pb2.Timing | None, list[StatusWarning]]:

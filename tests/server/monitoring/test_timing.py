@@ -98,6 +98,19 @@ def test_frequent_elections_are_reported(node: Any) -> None:
     assert message.startswith("4 elections in ten minutes")
 
 
+def test_requested_handovers_are_not_frequent_elections(node):
+    def term(second):
+        return 3 + second // 60
+
+    assert violations(node, raft_term=term, handover_terms=lambda s: [term(s) - 1]) == []
+    [message] = violations(node, raft_term=term, handover_terms=[1, 2, 5])
+    assert message.startswith("8 elections")
+
+
+def test_the_elections_before_a_nodes_start_do_not_count(node):
+    assert violations(node, raft_term=lambda second: 50 if second else 0) == []
+
+
 def test_clock_drift_is_reported_and_report_delay_is_not(node: Any) -> None:
     assert violations(node, uptime_ms=lambda second: second * 1000 + 5 * second) == []
     [message] = violations(node, uptime_ms=lambda second: second * 1000 - 15 * second)
