@@ -22,7 +22,6 @@ from coord.core.commands import (
 from coord.core.failsafe import STOPPED_KEPT
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
-    NO_SESSION,
     GroupName,
     MemberId,
     SessionId,
@@ -42,6 +41,7 @@ from coord.errors import (
     SessionLost,
     TooMuch,
     Unavailable,
+    after_change,
     rejected_at,
     settles_request,
 )
@@ -50,6 +50,11 @@ from coord.node.interface import Coordinator
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.member.releases import ReleaseBatcher
+from coord.server.member.repeated_opens import (
+    check_same_process,
+    request_prefix,
+    session_of_request,
+)
 from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
 
@@ -76,13 +81,16 @@ class SessionCommands:
     def _now_ms(self) -> WallMs:
         return self._coordinator.cluster_clock.now_ms()
 
-    async def open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
+    async def open(
+        self, request: member_pb2.Open, timeout_ms: int, sequence: int = 0
+    ) -> Session | SessionId:
         """Returns the session, or only its id if it is queued behind the member's previous one.
 
-        A retry with the same request id gets the session of the first attempt. A withdrawn request
-        ends that session and raises SessionLost. Raises Rejected, Unavailable, OutcomeUnknown.
+        A retry gets the session of the first attempt. A withdrawn request ends that session and
+        raises SessionLost. `sequence` is that of a heartbeat in the same call. Raises Rejected,
+        Unavailable, OutcomeUnknown.
         """
-        opened = await self._open(request, timeout_ms)
+        opened = await self._open(request, timeout_ms, sequence)
         if not request.withdrawn:
             return opened
         session = (
@@ -108,16 +116,17 @@ class SessionCommands:
         session = self._coordinator.state.session_of(group, name)
         return session if session is not None and session.id == queued else None
 
-    async def _open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
+    async def _open(
+        self, request: member_pb2.Open, timeout_ms: int, sequence: int
+    ) -> Session | SessionId:
         current_caller().check_group(request.group)
         opening = replace(
             opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES))),
             identity=current_caller().identity,
         )
-        # Request ids are scoped to the member, so that another member's equal id cannot match.
         request_id = request.request_id or self._rng.token(16).hex()
         command = Open(
-            request_id=f"open/{opening.group}/{opening.member}/{request_id}",
+            request_id=request_prefix(opening) + request_id,
             opening=opening,
             at_ms=self._now_ms(),
         )
@@ -141,25 +150,20 @@ class SessionCommands:
             raise
         except Conflict as refusal:
             raise with_holder(refusal, self._coordinator.state, opening) from None
-        state = self._coordinator.state
-        if outcome.handle != NO_SESSION:
-            session = state.sessions.get(outcome.handle)
-        else:
-            member = state.members.get(opening.group, {}).get(opening.member)
-            if member and member.queued and is_same_process(member.queued, opening):
-                check_owner(member.queued)
-                return member.queued.id
-            session = state.session_of(opening.group, opening.member)
-            if session and not is_same_process(session, opening):
-                session = None
-        if session is not None:
-            check_owner(session)
-        else:
-            raise SessionLost(
-                f"the session that was opened for member '{opening.member}' of group "
-                f"'{opening.group}' under this request id has ended; open with a new request id"
-            )
-        return session
+        found = session_of_request(self._coordinator.state, command, outcome)
+        if found.id != opening.id:
+            # A node that lags answers when it applies the first copy, before any heartbeat.
+            with after_change("the session was accepted"):
+                await self._coordinator.read_barrier(timeout_ms=timeout_ms)
+            found = session_of_request(self._coordinator.state, command, outcome)
+        check_owner(found)
+        try:
+            check_same_process(self._coordinator.state, found, opening, sequence)
+        except AlreadyExists as refusal:
+            if request.withdrawn:
+                raise SessionLost("the request for a session was withdrawn") from None
+            raise with_lease(refusal, self._coordinator.state, opening) from None
+        return found if isinstance(found, Session) else found.id
 
     async def _report_stopped(
         self,
@@ -431,15 +435,3 @@ def with_holder(refusal: Conflict, state: State, opening: Opening) -> Conflict:
     group = state.groups.get(opening.group)
     holders = (slot.last_member for slot in (group.slots if group else ()) if slot.owner)
     return Conflict(refusal.message, **refusal.facts, holder=next(holders, ""))
-
-
-def is_same_process(existing: Opening | Session, opening: Opening) -> bool:
-    """Whether a session that was queued behind its predecessor belongs to the requesting process.
-
-    That process may have sent the same request to another node, which assigned a different session
-    id. The request id is known to match here. Comparing the incarnation excludes a second process
-    that also has the member's resume token.
-    """
-    if existing.id == opening.id:
-        return True
-    return existing.id != opening.resume and "" != existing.incarnation == opening.incarnation

@@ -75,7 +75,9 @@ class UnaryHandler:
             async with asyncio.timeout(timeout_ms / 1000):
                 await self._check_owner(request)
                 if request.HasField("open") and not session:
-                    accepted = await self._sessions.open(request.open, timeout_ms)
+                    accepted = await self._sessions.open(
+                        request.open, timeout_ms, request.beat.sequence
+                    )
                     completed = "the session was accepted"
                     started = await self._wait_until_open(accepted)
                     response.opened.CopyFrom(outbox.opened_to_proto(started, self._heartbeat_ms))

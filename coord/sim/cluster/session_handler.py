@@ -10,7 +10,7 @@ from typing import cast
 from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
-from coord.core.state import Cause, Opening, Outcome, Session
+from coord.core.state import Cause, Outcome, Session
 from coord.errors import (
     AlreadyExists,
     BrokenInvariant,
@@ -23,8 +23,13 @@ from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
+from coord.server.member.repeated_opens import (
+    check_same_process,
+    request_prefix,
+    session_of_request,
+)
 from coord.server.member.roles import RoleEncoder, release_to_proto
-from coord.server.member.sessions import handover_command, is_same_process, with_holder, with_lease
+from coord.server.member.sessions import handover_command, with_holder, with_lease
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
@@ -132,10 +137,10 @@ class SessionHandler(MemberStream):
 
     def _open(self, request: member_pb2.Open) -> None:
         opening = opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
-        request_id = f"open/{opening.group}/{opening.member}/{request.request_id}"
+        command = Open(request_id=request_prefix(opening) + request.request_id, opening=opening)
 
         def answer(result: Outcome | CoordError) -> None:
-            error = self._attach(opening, result) if isinstance(result, Outcome) else result
+            error = self._attach(command, result) if isinstance(result, Outcome) else result
             if isinstance(error, AlreadyExists):
                 error = with_lease(error, self._node.replica.state, opening)
             elif isinstance(error, Conflict):
@@ -150,7 +155,7 @@ class SessionHandler(MemberStream):
                 self._send(Response(open_failed=failed))
 
         def submit(_: object = None) -> None:
-            self._node.submit(Open(request_id=request_id, opening=opening), answer)
+            self._node.submit(command, answer)
 
         state, stopped = self._node.replica.state, request.stopped_certificates
         report_id = f"stopped/{opening.id.hex()}"
@@ -160,22 +165,15 @@ class SessionHandler(MemberStream):
         else:
             self._node.submit(report, submit)
 
-    def _attach(self, opening: Opening, outcome: Outcome) -> CoordError | None:
+    def _attach(self, command: Open, outcome: Outcome) -> CoordError | None:
         if outcome.error:
             return error_from_name(outcome.error, outcome.message)
         state = self._node.replica.state
-        session: Opening | Session | None = state.sessions.get(outcome.handle)
-        if outcome.handle == NO_SESSION:
-            member = state.members.get(opening.group, {}).get(opening.member)
-            candidates = (
-                member.queued if member else None,
-                state.session_of(opening.group, opening.member),
-            )
-            session = next(
-                (one for one in candidates if one and is_same_process(one, opening)), None
-            )
-        if session is None:
-            return SessionLost("the session of this request has ended")
+        try:
+            session = session_of_request(state, command, outcome)
+            check_same_process(state, session, command.opening)
+        except (AlreadyExists, SessionLost) as refusal:
+            return refusal
         self._expected.add(session.id)
         if isinstance(session, Session):
             self.opened(session)

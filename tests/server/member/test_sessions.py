@@ -12,6 +12,7 @@ from coord.core.commands import Ending, RaiseLevel, Release, Transfer
 from coord.core.levels import FAILSAFE_LEVEL, LINEAGE_LEVEL
 from coord.core.state import Cause, Lineage, Session
 from coord.errors import (
+    AlreadyExists,
     Conflict,
     InvalidArgument,
     NotFound,
@@ -74,6 +75,34 @@ async def test_a_withdrawn_open_that_is_queued_ends_when_it_starts(node):
     assert not node.state.sessions
 
 
+@pytest.mark.parametrize("lock", [pb.LOCK_MODE_UNSPECIFIED, pb.LOCK_MODE_WAIT])
+@pytest.mark.parametrize("field", ["incarnation", "address", "witness"])
+async def test_a_second_process_with_the_same_request_id_neither_gets_nor_ends_the_session(
+    node, field, lock
+):
+    first, second = ({"request_id": "r", "lock": lock, field: text} for text in "12")
+    session = await node.open(**first)
+    with pytest.raises(AlreadyExists, match="same request id") as refused:
+        await node.open(**second)
+    assert refused.value.facts["lease_ms"] == str(session.ttl_ms)
+    with pytest.raises(SessionLost):
+        await node.open(**second, withdrawn=True)
+    assert await node.open(**first) == session
+
+
+async def test_an_identical_request_does_not_get_a_session_that_is_in_use(node):
+    request = pb.Open(group="g", member="a", request_id="r")
+    session = await node.commands.open(request, 700)
+    node.state.renewed[session.handle] = (session.opened_index + 1, 1)
+    with pytest.raises(AlreadyExists):
+        await node.commands.open(request, 700)
+    assert node.read_barriers == 1
+    with pytest.raises(AlreadyExists):
+        await node.commands.open(request, 700, sequence=1)
+    # The retry of a unary call that has opened and renewed the session.
+    assert await node.commands.open(request, 700, sequence=2) == session
+
+
 async def test_opens_without_a_request_id_are_different_requests(node):
     first = await node.open()
     node.end(first)
@@ -101,7 +130,13 @@ async def test_a_retried_queued_open_gets_the_session_of_its_own_process(node, s
 @pytest.mark.parametrize("started", [False, True])
 @pytest.mark.parametrize(
     ("predecessor", "own", "rival"),
-    [("pid 0", "pid 1", "pid 2"), ("pid 1", "pid 1", "pid 2"), ("", "", ""), ("", "pid 1", "")],
+    [
+        ("pid 0", "pid 1", "pid 2"),
+        ("pid 1", "pid 1", "pid 2"),
+        ("", "", ""),
+        ("", "pid 1", ""),
+        ("pid 1", "pid 1", "pid 1"),
+    ],
 )
 async def test_a_retried_open_does_not_get_the_session_of_another_process(
     node, started, predecessor, own, rival
