@@ -218,6 +218,10 @@ def rejected_at(index: int, name: str, message: str) -> CoordError:
     return error_from_name(name, message, log_index=index)
 
 
+ACCESS_ERRORS = (PermissionDenied, Unauthenticated)
+"""These follow from one node's access rules, so another node may accept the same call."""
+
+
 def settles_request(error: CoordError) -> bool:
     """Whether the error also rules out earlier attempts whose outcome was unknown."""
     return isinstance(error, Rejected) and "log_index" in error.facts

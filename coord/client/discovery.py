@@ -26,15 +26,18 @@ from coord.client.runtime.loop_binding import LoopBinding, in_one_loop
 from coord.client.transport.channel import OPTIONS, Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool
+from coord.client.transport.refusals import Refusals
 from coord.client.transport.survey import Metadata
 from coord.compat import accept_old_keywords
-from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
+from coord.errors import ACCESS_ERRORS, CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 from coord.system.timeouts import scaled
 
 ATTEMPT_TIMEOUT_MS = 2_000
 """How long to wait for one node before trying another: one or two elections."""
+RESTART_MS = 15_000
+"""How long a running watch that most nodes refuse waits for the others, which may be restarting."""
 SILENCE_S = 6.0
 """A watch leaves a node that has sent nothing for this long: three progress intervals. The wait
 for the first message doubles each time, because a large one may take longer on a slow network."""
@@ -176,17 +179,21 @@ class Client:
         """Like `watch`, but yields the protobuf messages, for tools that need every field."""
         pool, cluster_id, silence_s = self._pool, "", SILENCE_S
         await self._prepare()
+        refusals, metadata = Refusals(pool), pool.metadata()
         while True:
-            endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = refusals.pick()
             await asyncio.sleep(wait_ms / 1000)
             await self._claim_loop()
             request = discovery_pb2.WatchRequest(
                 group=group or "", after_index=after_index, progress=True
             )
-            metadata = pool.metadata()
+            failure = None
             try:
                 async with aclosing(self._watch_node(endpoint, request, silence_s)) as responses:
                     async for response in responses:
+                        refusals = Refusals(pool, RESTART_MS)
+                        if response.progress:
+                            continue
                         if cluster_id and cluster_id != response.header.cluster_id:
                             # The cluster was restored, so the index is from another log.
                             cluster_id, after_index = "", 0
@@ -198,14 +205,16 @@ class Client:
             except TimeoutError:
                 silence_s = min(2 * silence_s, SILENCE_MAX_S)
             except CoordError as error:
-                if not await self._can_retry(error, metadata):
-                    raise
-            pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+                self._check_retry(failure := error)
+            if refusal := refusals.add(endpoint, failure):
+                await self._renew_token_or_raise(refusal, metadata)
+                refusals, metadata = Refusals(pool), pool.metadata()
+            refusals.mark_failed(endpoint)
 
     async def _watch_node(
         self, endpoint: str, request: discovery_pb2.WatchRequest, silence_s: float
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
-        """Yields one node's changes. Raises CoordError, or TimeoutError if it goes silent."""
+        """Yields one node's messages. Raises CoordError, or TimeoutError if it goes silent."""
         channel = self._pool.channel(endpoint)
         stub = DiscoveryServiceStub(channel)
         call = stub.Watch(request, metadata=self._pool.metadata())
@@ -224,8 +233,7 @@ class Client:
                     )
                 first = False
                 self._pool.note_response(endpoint, response.header)
-                if not response.progress:
-                    yield response
+                yield response
         except grpc.aio.AioRpcError as rpc_error:
             raise self._pool.note_failure(endpoint, rpc_error) from None
         finally:
@@ -238,15 +246,17 @@ class Client:
         deadline_ms = self._clock.member_ms() + timeout_ms
         await self._prepare()
         errors: dict[str, CoordError] = {}
+        refusals, metadata = Refusals(pool), pool.metadata()
         while True:
-            endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = refusals.pick()
             await asyncio.sleep(wait_ms / 1000)
             await self._claim_loop()
             left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
-                raise Unavailable(f"no answer within {timeout_ms} ms ({details})")
-            metadata = pool.metadata()
+                raise refusals.prevailing() or Unavailable(
+                    f"no answer within {timeout_ms} ms ({details})"
+                )
             timeout_s = pool.attempt_timeout_s(
                 timeout_ms / 1000, min(left_ms, scaled(ATTEMPT_TIMEOUT_MS)) / 1000
             )
@@ -262,9 +272,11 @@ class Client:
             # An attempt that this call's deadline has ended says less than the node's last answer.
             if endpoint not in errors or self._clock.member_ms() < deadline_ms:
                 errors[endpoint] = failure
-            if not await self._can_retry(failure, metadata):
-                raise failure
-            pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+            self._check_retry(failure)
+            if refusal := refusals.add(endpoint, failure):
+                await self._renew_token_or_raise(refusal, metadata)
+                refusals, metadata = Refusals(pool), pool.metadata()
+            refusals.mark_failed(endpoint)
 
     async def _claim_loop(self) -> None:
         """Precedes each attempt, because `close` may have come in between."""
@@ -279,11 +291,16 @@ class Client:
         await self._pool.identify(self._timeout_ms / 2000)
         self._pool.follow_nodes()
 
-    async def _can_retry(self, error: CoordError, metadata: Metadata) -> bool:
-        """Raises Conflict if no endpoint leads to this client's cluster."""
+    def _check_retry(self, error: CoordError) -> None:
+        """Raises the error unless another node may answer differently, and Conflict if no endpoint
+        leads to this client's cluster."""
         if verdict := self._pool.verdict():
             raise verdict from None
-        if isinstance(error, Unauthenticated):
-            return await self._pool.renew_token(metadata)
         # TooMuch: the node is overloaded, or has dropped a slow reader.
-        return isinstance(error, Unavailable | TooMuch)
+        if not isinstance(error, (Unavailable, TooMuch, *ACCESS_ERRORS)):
+            raise error
+
+    async def _renew_token_or_raise(self, refusal: CoordError, metadata: Metadata) -> None:
+        """`metadata` is from before the first refusal."""
+        if not (isinstance(refusal, Unauthenticated) and await self._pool.renew_token(metadata)):
+            raise refusal

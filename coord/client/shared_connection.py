@@ -21,7 +21,7 @@ from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
 from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
-from coord.errors import CoordError, Rejected, TooMuch, Unavailable
+from coord.errors import CoordError, Rejected, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
 from coord.system.host_clock import member_clock
@@ -175,7 +175,7 @@ class SharedConnection(SharedConnectionAliases):
     @accept_old_keywords
     def stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
         self._forget(shared)
-        if isinstance(error, Rejected) and not isinstance(error, TooMuch):
+        if isinstance(error, Rejected) and not isinstance(error, TooMuch | Unauthenticated):
             # The node rejected one member's message. Give each member its own stream, so that this
             # one cannot keep breaking the others'. Other errors are unrelated to the messages sent.
             self._multiplex = False
@@ -326,7 +326,8 @@ class _MultiplexedStream:
         member_streams, self.member_streams = self.member_streams, {}
         # With several members, the one that caused a rejection is unknown. Each finds out on its
         # next stream.
-        reported = error if len(member_streams) == 1 or isinstance(error, Unavailable) else None
+        concerns_all = isinstance(error, Unavailable | Unauthenticated)
+        reported = error if len(member_streams) == 1 or concerns_all else None
         for member_stream in member_streams:
             member_stream.on_end(member_stream, reported)
 

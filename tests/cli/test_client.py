@@ -85,6 +85,16 @@ def test_status_prefers_a_node_with_a_quorum(coordctl, node, second_node) -> Non
     assert coordctl("status", "-e", node.endpoint).stdout.startswith("alone: ")
 
 
+def test_one_nodes_refusal_is_not_the_clusters(coordctl, node, second_node) -> None:
+    command = ("pause", "payments", "-e", f"{node.endpoint},{second_node.endpoint},{UNREACHABLE}")
+    denied = PermissionDenied("no rule")
+    node.responses["Pause"] = second_node.responses["Pause"] = [denied, admin_pb2.PauseResponse()]
+    assert coordctl(*command).exit_code == 0
+    node.responses["Pause"] = second_node.responses["Pause"] = denied
+    assert coordctl(*command).exit_code == 3
+    assert len(node.requests) == len(second_node.requests) == 2
+
+
 def test_retry_on_another_node_keeps_the_request_id(coordctl, node, second_node) -> None:
     node.responses["Pause"] = second_node.responses["Pause"] = [
         grpc.StatusCode.UNAVAILABLE,

@@ -20,7 +20,9 @@ from coord.client.discovery import Client
 from coord.client.records import MemberStatus
 from coord.client.transport.channel import OPTIONS
 from coord.client.transport.pool import ChannelPool
+from coord.client.transport.refusals import Refusals
 from coord.errors import (
+    ACCESS_ERRORS,
     Conflict,
     CoordError,
     OutcomeUnknown,
@@ -239,8 +241,9 @@ class GroupRecord:
         await nodes.load_credentials(TIMEOUT_MS)
         nodes.follow_nodes()
         deadline_ms = self._clock.member_ms() + round(scaled(TIMEOUT_MS))
-        while (now := self._clock.member_ms()) < deadline_ms:
-            endpoint, wait_ms = nodes.endpoints.pick(now)
+        refusals = Refusals(nodes)
+        while self._clock.member_ms() < deadline_ms:
+            endpoint, wait_ms = refusals.pick()
             await asyncio.sleep(wait_ms / 1000)
             timeout_s = nodes.attempt_timeout_s(scaled(TIMEOUT_MS) / 1000, scaled(RPC_TIMEOUT_S))
             try:
@@ -250,12 +253,14 @@ class GroupRecord:
             except CoordError as error:
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
                 last_error = f"{endpoint}: {cause_text(error)}"
-                if not isinstance(error, Unavailable | OutcomeUnknown | TooMuch):
+                if not isinstance(error, (Unavailable, OutcomeUnknown, TooMuch, *ACCESS_ERRORS)):
                     # A Conflict always comes from the log, but older nodes do not mark it.
                     if not in_doubt or settles_request(error) or isinstance(error, Conflict):
                         raise
                     break
-                nodes.endpoints.mark_failed(endpoint, self._clock.member_ms())
+                if refusals.add(endpoint, error):
+                    break
+                refusals.mark_failed(endpoint)
                 continue
             nodes.endpoints.mark_healthy(endpoint)
             return self._record_from_proto(response)
@@ -263,6 +268,6 @@ class GroupRecord:
             raise OutcomeUnknown(
                 f"the promotable members of {self._group} may have been recorded ({last_error})"
             )
-        raise Unavailable(
+        raise refusals.prevailing() or Unavailable(
             f"cannot read or update the promotable members of {self._group} ({last_error})"
         )

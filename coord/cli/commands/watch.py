@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from math import inf
 
 import click
 import grpc
@@ -17,7 +18,7 @@ from coord.cli.output.render import WARN, colorize, sanitize
 from coord.cli.rpc.channels import Unreachable
 from coord.cli.rpc.client import ClusterClient, PendingRequest, method_for, to_coord_error
 from coord.cli.rpc.endpoints import connect
-from coord.errors import CoordError, TooMuch, Unavailable
+from coord.errors import ACCESS_ERRORS, CoordError, TooMuch, Unavailable
 from coord.wire.json import to_json_dict
 
 WatchResponse = discovery_pb2.WatchResponse
@@ -65,7 +66,8 @@ async def stream_changes(
     """Yield watch messages indefinitely, resuming on another node after a disconnection.
 
     `on_connection_change` receives a message for each disconnection and reconnection. Raises
-    Unavailable if no node is reachable at the start, and Rejected if the group does not exist.
+    Unavailable if no node is reachable at the start, and Rejected if the group does not exist or
+    the nodes refuse the caller.
     """
     index = 0
     lost = ""
@@ -91,18 +93,25 @@ async def stream_changes(
                             on_connection_change(f"resumed on {change.header.node}")
                         index, node, lost = change.index, change.header.node, ""
                         yield change
-                except (Unavailable, TooMuch) as failure:
+                except (Unavailable, TooMuch, *ACCESS_ERRORS) as failure:
                     error = failure
                 if node:
                     pending = PendingRequest(pending.request)  # The backoff starts again.
                 pending.record_failure(endpoint, error)
                 if node:
-                    lost = node
+                    lost, deadline = node, inf
                     on_connection_change(
                         f"lost the connection to {node} ({error}); trying the other nodes"
                     )
         pause_s = pending.next_pause_s()
-        if not index and (not pending.overloaded or loop.time() + pause_s >= deadline):
+        if pending.refusals and cluster.renew_token():
+            continue
+        if index and 2 * len(pending.refusals) < len(pending.errors):
+            deadline = inf
+        elif index:  # The nodes that accept this caller may be restarting.
+            deadline = min(deadline, loop.time() + cluster.timeout_s())
+        may_wait = (index or pending.overloaded) and loop.time() + pause_s < deadline
+        if pending.all_refuse or not may_wait:
             raise pending.final_error()
         await cluster.channels.next_round()
         await asyncio.sleep(pause_s)

@@ -11,7 +11,8 @@ import os
 import socket
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -24,6 +25,7 @@ from coord.client.transport.causes import proxy_note
 from coord.client.transport.channel import error_of, metadata_for
 from coord.core.identity import ClusterIdentity
 from coord.errors import (
+    ACCESS_ERRORS,
     Conflict,
     CoordError,
     OutcomeUnknown,
@@ -74,8 +76,17 @@ class PendingRequest:
         self.errors[endpoint] = error
 
     @property
-    def any_reachable(self) -> bool:
-        return not all(isinstance(error, Unreachable) for error in self.errors.values())
+    def may_succeed(self) -> bool:
+        """Whether some node is reachable and has not refused the caller."""
+        return not all(isinstance(e, (Unreachable, *ACCESS_ERRORS)) for e in self.errors.values())
+
+    @property
+    def refusals(self) -> list[CoordError]:
+        return [error for error in self.errors.values() if isinstance(error, ACCESS_ERRORS)]
+
+    @property
+    def all_refuse(self) -> bool:
+        return len(self.refusals) == len(self.errors)
 
     @property
     def overloaded(self) -> bool:
@@ -95,6 +106,8 @@ class PendingRequest:
             return self.outcome_unknown(
                 "; ".join(dict.fromkeys(map(cause_text, errors))) or "lost the node"
             )
+        if self.refusals and 2 * len(self.refusals) >= len(errors):
+            return self.refusals[0]
         if errors:
             kind = TooMuch if all(isinstance(e, TooMuch) for e in errors) else Unavailable
             messages = list(map(str, errors))
@@ -128,17 +141,26 @@ class ClusterClient:
         *,
         timeout_ms: int | None = None,
         token: str = "",
+        token_file: Path | None = None,
         expected: ClusterIdentity = ClusterIdentity(),
     ) -> None:
         self.channels = channels
-        metadata = (("x-coord-actor", _actor()), *metadata_for(token))
-        self.guard = ClusterGuard(channels, metadata, expected)
+        self.guard = ClusterGuard(channels, _credentials(token), expected)
+        self._token_file = token_file
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
 
     def timeout_s(self, default_timeout_ms: int = DEFAULT_TIMEOUT_MS) -> float:
         """Return the value of --timeout, or else the default, in seconds."""
         return (self._timeout_ms or default_timeout_ms * self.channels.timeout_factor) / 1000
+
+    def renew_token(self) -> bool:
+        """For a command that outlasts its token. Return whether the file has another one."""
+        before = self.guard.credentials
+        with suppress(OSError, ValueError, CoordError):
+            if self._token_file and self._token_file.is_file():
+                self.guard.credentials = _credentials(self._token_file.read_text().strip())
+        return self.guard.credentials != before
 
     def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         return self._runner.run(coroutine)
@@ -231,9 +253,11 @@ class ClusterClient:
                     )
                     if response is not None:
                         return response
-                    all_unreachable = not pending.any_reachable and not pending.in_doubt
+                    if pending.refusals and self.renew_token():
+                        continue
+                    is_final = pending.all_refuse or not (pending.may_succeed or pending.in_doubt)
                     pause_s = pending.next_pause_s()
-                    if all_unreachable or loop.time() + pause_s >= deadline:
+                    if is_final or loop.time() + pause_s >= deadline:
                         raise pending.final_error()
                     await self.channels.next_round()
                     await asyncio.sleep(pause_s)
@@ -279,7 +303,7 @@ class ClusterClient:
                         if accept(response) and staleness_of(response) is None:
                             return response
                         fallback = fallback or response
-                    except (Unavailable, OutcomeUnknown) as error:
+                    except (Unavailable, OutcomeUnknown, *ACCESS_ERRORS) as error:
                         pending.record_failure(endpoint, error)
                     except CoordError as error:
                         if isinstance(error, TooMuch) and not settles_request(error):
@@ -313,6 +337,10 @@ class ClusterClient:
             raise self.guard.note_failure(endpoint, error) from None
         add_missing_details(response)
         return response
+
+
+def _credentials(token: str) -> tuple[tuple[str, str], ...]:
+    return (("x-coord-actor", _actor()), *metadata_for(token))
 
 
 def _actor() -> str:

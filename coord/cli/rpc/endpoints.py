@@ -58,6 +58,7 @@ def create_client(settings: CliSettings, *, timeout_ms: int | None = None) -> Cl
         CliChannels(endpoints, files, config.timing.timeout_factor if config else 1, tunnels),
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
+        token_file=config.client.token_file if config and not settings.token else None,
         expected=expected_cluster(settings.cluster),
     )
 

@@ -19,7 +19,7 @@ class ClusterGuard:
         self, channels: CliChannels, credentials: Metadata, expected: ClusterIdentity
     ) -> None:
         self._channels = channels
-        self._credentials = credentials
+        self.credentials = credentials
         self._binding = ClusterBinding(channels.endpoints, expected)
         self._survey_due = self._binding.must_ask
         self._answers: dict[str, Answer] = {}
@@ -38,7 +38,7 @@ class ClusterGuard:
         async def ask(endpoint: str) -> Answer:
             channel = self._channels.channel(endpoint)
             wait_s = min(timeout_s / 2, TIMEOUT_S * self._channels.timeout_factor)
-            return await ask_node(channel, self._credentials, self.identity, wait_s)
+            return await ask_node(channel, self.credentials, self.identity, wait_s)
 
         self._answers = await survey(self._channels.endpoints, ask, binding)
         now = MemberMs(0)  # The rules that need a clock are for members.
@@ -56,8 +56,8 @@ class ClusterGuard:
             self._survey_due = True
             raise self._binding.refusal(endpoint)
         if self._is_undecided(endpoint) and not changing:
-            return self._credentials
-        return (*self._credentials, *self._binding.metadata())
+            return self.credentials
+        return (*self.credentials, *self._binding.metadata())
 
     def note_response(self, endpoint: str, response: Message, *, changing: bool = False) -> None:
         """Raises Unavailable if a read was answered by another cluster."""

@@ -17,6 +17,7 @@ from coord.client.runtime.loop_thread import shared_loop
 from coord.client.shared_connection import SharedConnection
 from coord.client.transport.binding import ClusterBinding
 from coord.client.transport.channel import Tls, Token
+from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
 from coord.errors import CoordError, LockTimeout, NotFound
 
@@ -74,8 +75,8 @@ class KeptConnection(SharedConnection):
         assert pool is not None
         endpoint, _ = pool.endpoints.pick(pool.clock.member_ms())
         request = discovery_pb2.ListMembersRequest(group=group)
-        response = await pool.call(
-            endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
+        response = await call_past_refusals(
+            pool, endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
         )
         return [member.id for member in response.members if member.slots]
 

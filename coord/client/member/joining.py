@@ -11,7 +11,9 @@ from coord.client.member.registration import Registration
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.pool import ChannelPool
+from coord.client.transport.refusals import Refusals
 from coord.errors import (
+    ACCESS_ERRORS,
     BY_REASON,
     AlreadyExists,
     Conflict,
@@ -83,6 +85,10 @@ class Joiner:
         self._timer: asyncio.TimerHandle | asyncio.Task[None] | None = None
         self._refusal: CoordError | None = None
         """For `join` to raise."""
+        self._refusals = Refusals(pool)
+        self._endpoint = ""
+        """Where the request was last sent."""
+        self._logged_error = ""
         self._last_error = NO_ANSWER
         self._timeouts = 0
         """Consecutive nodes that did not open a session in time."""
@@ -160,7 +166,7 @@ class Joiner:
             raise closed_error(f"{self._group}/{self._member}")
         if not answered:
             tried = ", ".join(self._pool.endpoints)
-            raise Unavailable(
+            raise self._refusals.prevailing() or Unavailable(
                 f"no node confirmed a session for member '{self._member}' of group '{self._group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
                 f"half of the nodes running?"
@@ -171,6 +177,7 @@ class Joiner:
         self._requests += 1
         self.requested_ms = self._pool.clock.member_ms() if self._requests == 1 else None
         self._registration.begin()
+        self._refusals = Refusals(self._pool)
         self._unanswered, self._was_delivered = True, False
         self.send_pending_open()
 
@@ -208,6 +215,7 @@ class Joiner:
     def send_pending_open(self) -> None:
         if not self._registration.pending:
             return
+        self._endpoint = self._streams.endpoint or ""
         self._streams.send(self._registration.message())
         # Timeouts at a minority of the nodes are no sign of overload.
         doublings = self._timeouts - max(0, (len(self._pool.endpoints) - 3) // 2)
@@ -221,6 +229,7 @@ class Joiner:
         self.has_min_hold = opened.has_min_hold
         self.has_joined, self._timeouts, self._reopen_ms = True, 0, REOPEN_MS
         self._unanswered = self.group_is_missing = False
+        self._logged_error = ""
         self._monitor.confirmed()
 
     def handle_open_failed(self, failed: member_pb2.OpenFailed) -> None:
@@ -234,22 +243,28 @@ class Joiner:
         self._monitor.failed(error)
         if not self._registration.pending:
             return
-        repeated, self._last_error = str(error) == self._last_error, str(error)
+        self._last_error = str(error)
         is_busy = isinstance(error, TooMuch) and "group" not in error.facts
-        if isinstance(error, Rejected) and not is_busy:
+        is_decided = isinstance(error, Rejected) and not (
+            is_busy or isinstance(error, ACCESS_ERRORS)
+        )
+        if not is_decided and (refusal := self._refusals.add(self._endpoint, error)):
+            error, is_decided = refusal, True
+        if is_decided:
             self._unanswered = False
         if self._leaving() and not self._unanswered:
             self._registration.pending = False
             self._changes.notify()
         elif isinstance(error, SessionLost):
             self.request_session()  # This request's session has already ended.
-        elif is_busy or not isinstance(error, Rejected):
+        elif not is_decided:
             self._streams.switch_node()
         elif not self.has_joined and not self._in_background:
             self._registration.pending = False
             self._refusal = error
             self._changes.notify()
         else:
+            repeated, self._logged_error = str(error) == self._logged_error, str(error)
             if not repeated and not self._in_background:  # There, the monitor logs it.
                 log.error("cannot rejoin the group, retrying: %s", error)
             self._set_timer(self._next_reopen_ms(), self.request_session)
@@ -275,6 +290,7 @@ class Joiner:
             self._timeouts += 1
             self._was_delivered |= self._streams.connected
             self._monitor.failed(Unavailable(NO_ANSWER))
+            self._refusals.add(self._endpoint, None)
             self._streams.switch_node()
 
 

@@ -13,6 +13,7 @@ from contextvars import Context
 
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
+from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
 from coord.errors import CoordError, OutcomeUnknown, TooMuch, Unavailable
 
@@ -84,7 +85,9 @@ class LossReporter:
         if (endpoint := self._endpoint()) is None:
             return False
         try:
-            await self._pool.call(endpoint, MemberServiceStub, "Heartbeat", request, TIMEOUT_S)
+            await call_past_refusals(
+                self._pool, endpoint, MemberServiceStub, "Heartbeat", request, TIMEOUT_S
+            )
         except CoordError as error:
             return not isinstance(error, Unavailable | OutcomeUnknown | TooMuch)
         return True

@@ -12,6 +12,7 @@ from coord.api.v1 import discovery_pb2, member_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.pool import ChannelPool
+from coord.client.transport.refusals import call_past_refusals
 from coord.core.spec import UINT32_MAX
 from coord.errors import CoordError, InvalidArgument, NotFound, TooMuch, Unavailable
 from coord.system.logqueue import sdk_logger
@@ -98,8 +99,13 @@ class SlotCount:
             endpoint, _ = pool.endpoints.pick(pool.clock.member_ms(), tried)
             tried = [] if endpoint in tried else [*tried, endpoint]
             try:
-                await pool.call(
-                    endpoint, DiscoveryServiceStub, "GetPrimary", request, READ_TIMEOUT_MS / 1000
+                await call_past_refusals(
+                    pool,
+                    endpoint,
+                    DiscoveryServiceStub,
+                    "GetPrimary",
+                    request,
+                    READ_TIMEOUT_MS / 1000,
                 )
             except (Unavailable, TooMuch):
                 await asyncio.sleep(RETRY_S)

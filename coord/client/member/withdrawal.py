@@ -12,6 +12,7 @@ from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.session import LeaseTracker
+from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, MARGIN_MS
 from coord.core.state import ROUTED_SLOT
@@ -139,8 +140,13 @@ class Withdrawal:
         while self._applies():
             try:
                 if endpoint := self._endpoint():
-                    self._answer = await self._pool.call(
-                        endpoint, MemberServiceStub, "Withdraw", self._request, CALL_TIMEOUT_S
+                    self._answer = await call_past_refusals(
+                        self._pool,
+                        endpoint,
+                        MemberServiceStub,
+                        "Withdraw",
+                        self._request,
+                        CALL_TIMEOUT_S,
                     )
                     self._answered_ms = self._now()
             except (Unavailable, OutcomeUnknown, TooMuch):

@@ -32,7 +32,15 @@ from coord.client.transport.credentials import SHARED_READ_S, Credentials
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.endpoints import Endpoints
 from coord.client.transport.survey import TIMEOUT_S, Metadata, ask_node, survey
-from coord.errors import Conflict, CoordError, OutcomeUnknown, TooMuch, Unauthenticated, Unavailable
+from coord.errors import (
+    ACCESS_ERRORS,
+    Conflict,
+    CoordError,
+    OutcomeUnknown,
+    TooMuch,
+    Unauthenticated,
+    Unavailable,
+)
 from coord.interfaces import Clock, RandomSource
 from coord.net.overload import LoadMeter
 from coord.system.logqueue import sdk_logger
@@ -266,7 +274,7 @@ class ChannelPool:
             self._reload_now.set()
         # Behind a single address, only a new connection can lead to another node.
         single = len(self.endpoints) == 1 and self.is_connected(endpoint)
-        if single and isinstance(error, Unavailable | OutcomeUnknown):
+        if single and isinstance(error, Unavailable | OutcomeUnknown | Unauthenticated):
             self.discard(endpoint, self._channels[endpoint])
         if isinstance(error, Unavailable):
             if cause and self._logged_causes.get(endpoint) != cause:
@@ -276,7 +284,9 @@ class ChannelPool:
             isinstance(error, Unauthenticated) or rpc_error.code() is grpc.StatusCode.UNIMPLEMENTED
         ):
             # Another service listens there, or only a proxy has the credentials for this node.
-            return Unavailable(f"the learned address {endpoint} is unusable: {error}")
+            return Unavailable(
+                f"the learned address {endpoint} is unusable: {error}", unusable=True
+            )
         return error
 
     async def renew_token(self, rejected: Metadata) -> bool:
@@ -467,7 +477,7 @@ class ChannelPool:
                 response = await self.call(
                     endpoint, DiscoveryServiceStub, "ListNodes", request, scaled(REFRESH_TIMEOUT_S)
                 )
-            except Unavailable:
+            except (Unavailable, *ACCESS_ERRORS):
                 pass
             except CoordError:
                 return  # The node is busy, or of a release without this call.
