@@ -104,7 +104,7 @@ async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monke
     system = configure_defaults(3000, groups=(), tls=True)
     async with recovery.start_nodes(system) as (cluster, stack):
         members = recovery.SdkMembers(cluster, 3000, stack, processes=1)
-        await members.add(4)
+        await members.start(4)
         assert node_faults.count_connections(cluster).total() >= 4
         promoted_s = members.promoted_s
         assert members.kept_since(promoted_s) == 4
@@ -122,7 +122,7 @@ async def test_a_process_with_many_members_recovers_from_a_stall_without_the_old
     system = configure_defaults(3000, groups=(), tls=True)
     async with recovery.start_nodes(system) as (cluster, stack):
         members = recovery.SdkMembers(cluster, 3000, stack, processes=1)
-        await members.add(40)
+        await members.start(40)
         leader = await cluster.leader()
         async with node_faults.frozen(cluster, [leader]):
             async with node_faults.frozen(cluster, cluster.nodes.keys() - {leader}):

@@ -131,7 +131,7 @@ def main() -> None:
     options.add_argument(
         "--seconds",
         type=float,
-        help="duration of `members`, `overload`, `outage` and each step of `locks`; "
+        help="duration of `members`, `overload`, `starved`, `outage` and each step of `locks`; "
         "when `failovers` and `postgres` stop killing",
     )
     options.add_argument("--rounds", type=int, help="number of kills or other repetitions")
@@ -140,7 +140,8 @@ def main() -> None:
         "--only",
         metavar="PARTS",
         help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
-        "For `recovery`: the faults, as named in its JSON, `stalled` and `starved`. "
+        "For `recovery`: the faults, as named in its JSON, and `stalled`. "
+        "For `starved`: percentages of the steady load. "
         "For `callers`: its "
         "services and events, and `throughput`. For `pools`: its databases",
     )
@@ -148,7 +149,7 @@ def main() -> None:
         "--lease",
         type=int,
         dest="lease_ms",
-        help="lease in `members`, `overload` and `recovery`, in ms",
+        help="lease in `members`, `overload`, `recovery` and `starved`, in ms",
     )
     args = options.parse_args()
     if not args.name:

@@ -1,9 +1,10 @@
-"""Many members of coord or etcd, each the primary of its own group, for `recovery`."""
+"""Many members of coord or etcd, and the roles that they lose, for `recovery` and `starved`."""
 
 import asyncio
 import json
 import time
 from contextlib import AsyncExitStack
+from math import ceil
 from typing import Any, Protocol
 
 from coord.daemon.local import LocalCluster, spawn
@@ -26,20 +27,9 @@ class NotSettled(Unavailable):
 
 
 class Members(Protocol):
-    count: int
-
     @property
     def lost(self) -> int:
         """The roles lost so far."""
-
-    @property
-    def pids(self) -> list[int]: ...
-
-    def kept_since(self, since_s: float) -> int:
-        """How many have been primary all the time since then, when all were."""
-
-    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
-        """Start further members, or stop some if `count` is negative, and settle."""
 
     async def settle(self) -> None:
         """Wait until all members have their roles."""
@@ -57,11 +47,12 @@ class SdkMembers:
         lease_ms: int,
         stack: AsyncExitStack,
         processes: int = PROCESSES,
+        group_size: int = 1,
     ) -> None:
         assert isinstance(cluster, SecureCoord)
         self._cluster, self._lease_ms, self._stack = cluster, lease_ms, stack
-        self.count = self._groups = 0
-        self._processes, self._file = processes, cluster.folder / "members"
+        self.count, self._group_size = 0, group_size
+        self._processes = processes
         self.pids: list[int] = []
         self._reports: dict[int, dict[str, Any]] = {}
         self._lost_s: dict[str, float] = {}
@@ -79,34 +70,42 @@ class SdkMembers:
     def promoted_s(self) -> float:
         return max(float(report["promoted_s"]) for report in self._reports.values())
 
-    def kept_since(self, since_s: float) -> int:
-        return self.count - sum(lost_s >= since_s for lost_s in self._lost_s.values())
+    @property
+    def groups(self) -> int:
+        return ceil(self.count / self._group_size)
 
-    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
-        names = [f"group-{number}" for number in range(self._groups, self.count + count)]
+    def kept_since(self, since_s: float) -> int:
+        """How many groups have kept their primary since then, when all had one."""
+        return self.groups - sum(lost_s >= since_s for lost_s in self._lost_s.values())
+
+    async def start(self, count: int) -> None:
+        self.count = count
+        names = (f"group-{number}" for number in range(self.groups))
         await self._cluster.create_groups(names, self._lease_ms)
-        self._groups += len(names)
-        self._set_count(self.count)
-        for number in range(len(self.pids), self._processes):
+        for number in range(self._processes):
             await self._start_process(number)
-        for _ in range(abs(count)):
-            self._set_count(self.count + (1 if count > 0 else -1))
-            await asyncio.sleep(1 / per_s)
+        await asyncio.sleep(count / JOINING_PER_S)
         await self.settle()
 
-    def _set_count(self, count: int) -> None:
-        self.count, new = count, self._file.with_suffix(".new")
-        new.write_text(str(count))
-        new.replace(self._file)
+    async def time_recovery(self) -> float:
+        """In seconds from now, until the last promotion before a lease without any loss."""
+        since_s, seen = time.monotonic(), -1
+        while seen != self.lost:
+            if time.monotonic() > since_s + SETTLE_S:
+                raise NotSettled("the members go on losing roles")
+            await self.settle()
+            seen = self.lost
+            await asyncio.sleep(self._lease_ms / 1000)
+        return max(self.promoted_s - since_s, 0)
 
     async def settle(self) -> None:
         end_s = time.monotonic() + SETTLE_S
-        while self.primaries != self.count:
+        while self.primaries != self.groups:
             for reader in self._readers:
                 if reader.done():
                     reader.result()
             if time.monotonic() > end_s:
-                raise NotSettled(f"only {self.primaries} of {self.count} members are primary")
+                raise NotSettled(f"only {self.primaries} of {self.groups} groups have a primary")
             await asyncio.sleep(0.1)
 
     async def reconnect(self) -> None:
@@ -124,7 +123,7 @@ class SdkMembers:
         log = self._cluster.folder / f"members-{first}.log"
         process = await spawn(
             *build_command(COORD, "recovery_members"),
-            *map(str, (first, self._processes, self._file)),
+            *map(str, (first, self.count, self._processes, self._group_size, JOINING_PER_S)),
             log=log,
             pipe=True,
             endpoints=self._cluster.endpoints,
@@ -163,30 +162,17 @@ class EtcdMembers:
     def lost(self) -> int:
         return self._lost_before + sum(reports.lost.total() for reports in self._reports)
 
-    @property
-    def pids(self) -> list[int]:
-        return [process.pid for reports in self._reports for process in reports.generators]
-
-    def kept_since(self, since_s: float) -> int:
-        return sum(reports.held.total() for reports in self._reports)
-
-    async def add(self, count: int, per_s: float = JOINING_PER_S) -> None:
-        self.count += count
-        await (self._start(count) if count > 0 else self._replace_all())
-
     async def settle(self) -> None:
         if self.lost > self._lost_before:
-            await self._replace_all()
-
-    async def _replace_all(self) -> None:
-        await self._generators.aclose()
-        self._lost_before, self._reports = self.lost, []
-        await self._start(self.count)
+            await self._generators.aclose()
+            self._lost_before, self._reports = self.lost, []
+            await self.start(self.count)
 
     async def reconnect(self) -> None:
         """Each has one connection, without which it would have no lease."""
 
-    async def _start(self, count: int) -> None:
+    async def start(self, count: int) -> None:
+        self.count = count
         plan, first = Plan(count, count, 0, self._lease_ms), self._started
         self._started += count
         reports = await start_generators(self._cluster, plan, "etcd", self._generators, first)

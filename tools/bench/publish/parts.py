@@ -26,7 +26,6 @@ SHORT = "--times 130,25,55,70"
 FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3 --rounds 1"
-FAULTS = "leader_killed,leader_frozen,follower_frozen,leader_slow_syncs,stalled"
 STAGES = (
     (Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),),
     (Part("callers-mysql", "callers --only mysql", 300),),
@@ -72,9 +71,8 @@ STAGES = (
     (Part("cli-tls", "cli --tls", 20),),
     (Part("idle", "idle --quick", 15),),
     (Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),),
-    (Part("recovery", f"recovery --peers etcd --only {FAULTS}", 650, "--members 60"),),
-    (Part("starved", "recovery --only starved --rounds 5", 2000, "--rounds 1"),),
-    (Part("starved-etcd", "recovery --peers etcd --only starved", 1000),),
+    (Part("recovery", "recovery", 300, "--members 60"),),
+    (Part("starved", "starved", 400, SMALL),),
     (Part("growth", "growth", 70),),
 )
 """The stages run one after another. Parts share a stage only if they mostly wait."""

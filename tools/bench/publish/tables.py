@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from string import ascii_uppercase
 from typing import Any
 
-from tools.bench.cases import callers, locks, pools, quorum, recovery, regions
+from tools.bench.cases import callers, locks, pools, quorum, recovery, regions, starved
 from tools.bench.cases.cli import BASELINES
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
@@ -225,11 +225,12 @@ def format_overload(records: Records) -> str:
     return format_rows([["result", "value"], *lines])
 
 
-def format_recovery(records: Records, part: str = "recovery") -> str:
-    results = get(records, part)
-    if results and (etcd := get(records, f"{part}-etcd", "starved", "etcd")):
-        results = results | {"starved": results["starved"] | {"etcd": etcd}}
-    return recovery.format_table(results) if results else f"{part.title()}: {MISSING}."
+def format_part(part: str, format_table: Callable[[Result], str]) -> Callable[[Records], str]:
+    def format_results(records: Records) -> str:
+        results = get(records, part)
+        return format_table(results) if results else f"{part.title()}: {MISSING}."
+
+    return format_results
 
 
 CLI_ROWS = (
@@ -350,8 +351,8 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "writes": format_writes,
     "locks": lambda records: locks.format_table(get(records, "locks")),
     "overload": format_overload,
-    "recovery": format_recovery,
-    "starved": lambda records: format_recovery(records, "starved"),
+    "recovery": format_part("recovery", recovery.format_table),
+    "starved": format_part("starved", starved.format_table),
     "cli": format_cli,
     "idle": format_idle,
     "growth": format_growth,

@@ -1,9 +1,9 @@
-"""SDK members that are each the primary of their own group, for the `recovery` benchmark.
+"""SDK members for the benchmarks `recovery` and `starved`.
 
 With TLS they share no connection, like members on different hosts.
 Counts are printed when they change.
 
-Arguments: FIRST STEP FILE. Of as many members as FILE says at any time, it runs those with the
+Arguments: FIRST COUNT STEP GROUP_SIZE JOINING_PER_S. Of COUNT members, it runs those with the
 numbers FIRST, FIRST + STEP and so on. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
 """
 
@@ -14,16 +14,12 @@ import os
 import sys
 import time
 from dataclasses import asdict, dataclass, field
-from pathlib import Path
 
 import uvloop
 
 import coord
 
 REPORT_S = 0.1
-
-running: dict[str, asyncio.Task[None]] = {}
-"""By group, without the members that were told to leave."""
 
 
 @dataclass
@@ -41,9 +37,8 @@ class Counts:
 
     def demoted(self, grant: coord.Grant) -> None:
         self.primaries -= 1
-        if grant.group in running:
-            self.lost += 1
-            self.losers.append(grant.group)
+        self.lost += 1
+        self.losers.append(grant.group)
 
     async def report(self) -> None:
         printed = None
@@ -54,9 +49,9 @@ class Counts:
             await asyncio.sleep(REPORT_S)
 
 
-async def run_member(number: int, counts: Counts) -> None:
+async def run_member(number: int, group_size: int, counts: Counts) -> None:
     async with coord.Member(
-        f"group-{number}",
+        f"group-{number // group_size}",
         f"member-{number}",
         tls=coord.Tls(ca=os.environ["COORD_CA"]),
         token=os.environ["COORD_TOKEN"],
@@ -66,19 +61,16 @@ async def run_member(number: int, counts: Counts) -> None:
         await asyncio.Event().wait()
 
 
-async def main(first: int, step: int, file: Path) -> None:
+async def main(first: int, count: int, step: int, group_size: int, per_s: int) -> None:
     gc.disable()  # A collection would delay all members at once.
     counts = Counts()
     async with asyncio.TaskGroup() as group:
         group.create_task(counts.report())
-        while True:
-            wanted = range(first, int(file.read_text()), step)  # noqa: ASYNC240
-            for number in wanted[len(running) :]:
-                running[f"group-{number}"] = group.create_task(run_member(number, counts))
-            while len(running) > len(wanted):
-                running.popitem()[1].cancel()
-            await asyncio.sleep(2 * REPORT_S)
+        await asyncio.sleep(first / per_s)
+        for number in range(first, count, step):
+            group.create_task(run_member(number, group_size, counts))
+            await asyncio.sleep(step / per_s)
 
 
 if __name__ == "__main__":
-    uvloop.run(main(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3])))
+    uvloop.run(main(*map(int, sys.argv[1:])))
