@@ -41,6 +41,8 @@ from coord.wire.conditions import (
 from coord.wire.replication import decode_replication
 from coord.wire.warnings import add_warnings, warnings_of
 
+TIMEOUT_MS = 30_000
+"""Nodes that are short of CPU need many seconds for the status of hundreds of members."""
 SLOW_SYNC_MS = 50
 """Every transition waits for one fsync on a majority of the nodes."""
 MAX_WARNINGS = 12
@@ -114,6 +116,7 @@ def status(settings: CliSettings, group: str) -> None:
     response = cluster.call(
         admin_pb2.GetStatusRequest(),
         admin_pb2.GetStatusResponse,
+        default_timeout_ms=TIMEOUT_MS,
         # Prefer a node with a quorum: an isolated one cannot see a healthy majority.
         accept=lambda response: response.quorum,
     )

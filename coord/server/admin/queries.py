@@ -103,8 +103,11 @@ class Queries:
         warnings = list(cluster_warnings(nodes, reports, quorum=quorum, any_failsafe=any_failsafe))
         clients = client_certificates(coordinator)
         warnings += certificate_warnings(nodes, clients, coordinator.cluster_clock.now_ms())
+        # It explains many other warnings, and may be why there is no leader.
+        overload = [one for one in too_slow if one.code == ClusterCode.NODES_OVERLOADED.name]
+        warnings = overload + warnings
         if call.staleness is None:
-            warnings += too_slow
+            warnings += (one for one in too_slow if one not in overload)
             async for one in _in_steps(one for group in groups for one in warnings_of(group)):
                 warnings.append(one._replace(message=f"{one.group}: {one.message}"))
             warnings += list_restore_waits(coordinator.state)

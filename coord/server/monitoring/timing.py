@@ -2,7 +2,7 @@
 
 The configuration check assumes a round-trip time, an fsync time and a clock drift. These change
 over a cluster's life: a disk fills up, a node moves to another region, a host gets more load. So
-every node samples the reports of all nodes once a second, and the leader evaluates the same
+every node samples the reports of all nodes once a second, and `status` evaluates the same
 inequalities with the results.
 
 A single slow moment is ignored: fsync time is the 99th percentile, and stalls count only if they
@@ -47,6 +47,10 @@ mistaken for drift."""
 LEASE_KEYS: Final = (".lease", ".lease_default")
 BUSY_SAMPLES: Final = 5
 """In a row, so that a snapshot or a wave of reconnections does not count."""
+CALM_SAMPLES: Final = 10
+"""In a row, until the nodes no longer count as busy. The load drops whenever leases end."""
+BUSY_REPORT_MS: Final = 10_000
+"""For how long a report of being busy counts. Such a node sends the next one late."""
 LOAD_SESSIONS_MIN: Final = 100
 """With fewer, heartbeats are not the load, and a longer lease would not reduce it."""
 
@@ -72,13 +76,22 @@ class Measurements:
     late: Sequence[LatePrimary] = ()
     busy: bool = False
     """Most nodes can hardly keep up with their members (`coord.net.overload`)."""
+    sessions: int = 0
+    """The most in the window, because an overload ends sessions."""
+
+
+def most_nodes_busy(coordinator: Coordinator) -> bool:
+    """Of all nodes: the only one that still runs is busy because the others are down."""
+    silent_ms = coordinator.nodes_silent_ms()
+    busy = (NodeName(report.node) for report in coordinator.nodes() if report.busy_with_members)
+    return 2 * sum(0 <= silent_ms.get(name, -1) < BUSY_REPORT_MS for name in busy) > len(silent_ms)
 
 
 class SampleWindow:
     """What the nodes reported in the last ten minutes."""
 
     def __init__(self) -> None:
-        self._samples = self._busy_samples = 0
+        self._samples = self._busy_samples = self._busy_until_sample = 0
         self._syncs: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=WINDOW))
         self._raft_terms: deque[int] = deque(maxlen=WINDOW)
         self._handover_terms: set[int] = set()
@@ -88,7 +101,12 @@ class SampleWindow:
         self._reports: list[peer_pb2.NodeReport] = []
 
     def add(
-        self, now_ms: int, raft_term: int, reports: Iterable[tuple[peer_pb2.NodeReport, int]]
+        self,
+        now_ms: int,
+        raft_term: int,
+        reports: Iterable[tuple[peer_pb2.NodeReport, int]],
+        *,
+        busy: bool = False,
     ) -> None:
         """`reports`: each node's newest report, with its age in ms. `raft_term`: 0 if unknown."""
         self._samples += 1
@@ -102,8 +120,9 @@ class SampleWindow:
             self._handover_terms.update(report.handover_terms)
         oldest = self._ended_terms().start
         self._handover_terms = {term for term in self._handover_terms if term >= oldest}
-        busy = 2 * sum(report.busy_with_members for report in self._reports) > len(self._reports)
         self._busy_samples = self._busy_samples + 1 if busy else 0
+        if self._busy_samples >= BUSY_SAMPLES or (busy and self._samples < self._busy_until_sample):
+            self._busy_until_sample = self._samples + CALM_SAMPLES
         for removed in self._syncs.keys() - {report.node for report in self._reports}:
             del self._syncs[removed]
             self._clocks.pop(removed, None)
@@ -138,7 +157,7 @@ class SampleWindow:
             handovers=sum(term in self._ended_terms() for term in self._handover_terms),
             drift_ppm=drift_ppm,
             drifting_node=drifting_node,
-            busy=self._busy_samples >= BUSY_SAMPLES,
+            busy=self._samples < self._busy_until_sample,
         )
 
 
@@ -189,7 +208,10 @@ def find_violations(
         if not check.path.endswith(LEASE_KEYS):
             summary = f"as measured, {describe_violation(check)}"
             yield ClusterCode.TIMING_VIOLATED(summary, f"; {_remedy(check.path)}")
-    for check in analyze_timing(as_measured, groups).violations:
+    sessions = max(measured.sessions, len(coordinator.state.sessions))
+    overloaded = measured.busy and sessions >= LOAD_SESSIONS_MIN
+    # In an overload, one warning names the lease for all groups.
+    for check in () if overloaded else analyze_timing(as_measured, groups).violations:
         if check.path.endswith(LEASE_KEYS):
             remedy = advise(check.path.removeprefix("group[").removesuffix("].lease"), delay_ms)
             summary = f"as measured, {describe_violation(check)}"
@@ -198,19 +220,20 @@ def find_violations(
     lease_ms, shortest = min(leases, default=(timing.lease_default_ms, ""))
     heartbeat_ms = timing.heartbeat_ms or lease_ms // 3
     step_down_ms = holder_deadline_ms(0, lease_ms, timing.max_clock_drift_ppm)
-    sessions = len(coordinator.state.sessions)
-    if heartbeat_ms + measured.ack_ms >= step_down_ms:
+    if overloaded:
+        # Three times the lease leaves a third of the heartbeats.
+        remedy = advise(shortest, max(delay_ms, measured.ack_ms, 3 * lease_ms / DELAYS_PER_LEASE))
+        if len(groups) > 1 and any(spec.lease_ms for _, spec in groups):
+            remedy = f"if no group has a shorter one, {remedy}"
+        yield ClusterCode.NODES_OVERLOADED(
+            f"primaries may lose their roles: with {sessions} members, most nodes are short of CPU",
+            f"; {'without timing.heartbeat, ' * bool(timing.heartbeat_ms)}{remedy}",
+        )
+    elif heartbeat_ms + measured.ack_ms >= step_down_ms:
         yield ClusterCode.LEASE_TOO_SHORT(
             f"as measured, heartbeat {heartbeat_ms} + ack {ceil(measured.ack_ms)} ms must be < "
             f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles",
             f"; {advise(shortest, max(delay_ms, measured.ack_ms))}",
-        )
-    elif measured.busy and sessions >= LOAD_SESSIONS_MIN:
-        # Three times the lease leaves a third of the heartbeats.
-        remedy = advise(shortest, max(delay_ms, 3 * lease_ms / DELAYS_PER_LEASE))
-        yield ClusterCode.NODES_OVERLOADED(
-            f"primaries may lose their roles: with {sessions} members, most nodes are short of CPU",
-            f"; {'without timing.heartbeat, ' * bool(timing.heartbeat_ms)}{remedy}",
         )
     elif measured.late:
         worst = max(measured.late, key=lambda primary: primary.delay_ms / primary.lease_ms)
@@ -262,6 +285,7 @@ class TimingMonitor:
         self._clock = clock
         self._config = config
         self._window = SampleWindow()
+        self._sessions = deque([0], maxlen=WINDOW)
         self._delays = RenewalDelays(coordinator, clock, config.timing.heartbeat_ms)
         coordinator.subscribe(self._delays.on_events)
 
@@ -280,14 +304,19 @@ class TimingMonitor:
         ]
         # A node that has just started does not know the cluster's term yet.
         raft_term = self._coordinator.header().raft_term if self._coordinator.status().quorum else 0
-        self._window.add(self._clock.node_ms(), raft_term, reports)
+        self._window.add(
+            self._clock.node_ms(), raft_term, reports, busy=most_nodes_busy(self._coordinator)
+        )
+        self._sessions.append(len(self._coordinator.state.sessions))
 
     def evaluate(self) -> tuple[admin_pb2.Timing | None, list[StatusWarning]]:
         """The measurements and their warnings, once there are enough samples."""
         measured = self._window.summarize()
         if measured is None:
             return None, []
-        measured = replace(measured, late=self._delays.late_primaries())
+        measured = replace(
+            measured, late=self._delays.late_primaries(), sessions=max(self._sessions)
+        )
         warnings = list(find_violations(self._config, self._coordinator, measured))
         timing = admin_pb2.Timing(
             round_trip=duration_to_proto(ceil(measured.round_trip_ms * 10) / 10),

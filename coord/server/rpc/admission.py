@@ -1,13 +1,16 @@
 """The budgets of the gRPC port: what each class of request may use of the node.
 
-Raft messages and lease renewals run unmetered. All other work runs in one of three shares of the
-event loop, so that a flood of one class does not delay the others. Budgets are divided between
-clients. A client is an identity; a connection where nodes run without authentication; and a source
-address for health and reflection, which need no credentials.
+Raft messages, lease renewals and an occasional `GetStatus` run unmetered.
+
+All other work runs in one of three shares of the event loop, so that a flood of one class does not
+delay the others. Budgets are divided between clients. A client is an identity; a connection where
+nodes run without authentication; and a source address for health and reflection, which need no
+credentials.
 """
 
-from collections.abc import Hashable
-from typing import Final
+from collections.abc import Coroutine, Hashable
+from math import inf
+from typing import Any, Final
 
 from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
@@ -28,6 +31,9 @@ RECONNECT_PRIORITY_S: Final = 3.0
 """Reads wait at most this long for them, and at most `RECONNECT_SHARE` of the time."""
 RECONNECT_SHARE: Final = 0.25
 
+STATUS_GAP_S: Final = 5.0
+"""From the end of one `GetStatus` that runs outside of the shares to the start of the next."""
+
 STREAMS_PER_CLIENT: Final = 5_000
 CALLS_PER_CLIENT: Final = 1_000
 LARGE_BYTES: Final = 8 << 10
@@ -45,6 +51,7 @@ class Admission:
 
         self._stream_opened_s = self._paused_until_s = float("-inf")
         self._priority_s = RECONNECT_PRIORITY_S
+        self._status_due_s = -inf
 
         # A member has a stream to each of up to three nodes.
         self.sessions = Quota("Session streams", per_client=3 * STREAMS_PER_CLIENT, total=30_000)
@@ -70,6 +77,18 @@ class Admission:
             self._priority_s -= min(RECONNECT_GAP_S, now_s + RECONNECT_GAP_S - self._paused_until_s)
             self._paused_until_s = now_s + RECONNECT_GAP_S
             self.reads.pause(RECONNECT_GAP_S)
+
+    def is_exempt(self, method: str) -> bool:
+        """Whether to use `run_exempt` now, instead of a share. Operators need the status most from
+        a node that is short of CPU, where the share of reads makes it take four times as long."""
+        return method == "GetStatus" and self.clock.engine_s() >= self._status_due_s
+
+    async def run_exempt(self, work: Coroutine[Any, Any, bytes]) -> bytes:
+        self._status_due_s = inf
+        try:
+            return await work
+        finally:
+            self._status_due_s = self.clock.engine_s() + STATUS_GAP_S
 
     def charge_reply(self, client: Hashable, reply: bytes) -> None:
         self.reads.charge(client, len(reply) * REPLY_COST_S_PER_BYTE)

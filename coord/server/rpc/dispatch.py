@@ -28,6 +28,7 @@ from coord.errors import (
 )
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
+from coord.server.monitoring.timing import most_nodes_busy
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
 from coord.server.rpc.cache import ReplyCache
@@ -72,6 +73,8 @@ MOVES: Final = {"Switchover": 1, "Failover": 1, "RunDrill": 2}
 LEADER_TIMEOUT_MS: Final = 2_000
 """How long a status read waits for the leader. Replacing a frozen leader takes an election, and
 until then a stale response is better than none."""
+BUSY_FACTOR: Final = 4
+"""Nodes that are short of CPU wait longer for `GetStatus`, because their own would be as slow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,6 +150,8 @@ class Dispatcher:
             return await self._run_locally(method, request, call)
         allows_stale = method in STALE_READ_METHODS
         leader_ms = round(LEADER_TIMEOUT_MS * self._coordinator.timeout_factor)
+        if method == "GetStatus" and most_nodes_busy(self._coordinator):
+            leader_ms *= BUSY_FACTOR
         wait_ms = min(call.timeout_ms // 2, leader_ms) if allows_stale else call.timeout_ms
         try:
             async with asyncio.timeout(wait_ms / 1000):
@@ -244,6 +249,8 @@ class Dispatcher:
             admission.charge_reply((actor, method), reply)
             return reply
 
+        if compute != self.dispatch and admission.is_exempt(method):  # The dashboard polls.
+            return await admission.run_exempt(work())
         share = admission.reads if method in READ_METHODS else admission.commands
         return await share.run((actor, method), work())
 

@@ -252,6 +252,8 @@ class Interceptor:
             elif not any(request.HasField(part) for part in ("released", "close", "exited")):
                 share = self._admission.excess
         work = self._call(method, client, raw, context)
+        if self._admission.is_exempt(method.path.rpartition("/")[2]):
+            return await self._admission.run_exempt(work)
         return await share.run((client, queue), work, wait_s=queue_timeout_s(context))
 
     async def _call(self, method: _Method, client: Hashable, raw: bytes, context: Context) -> bytes:

@@ -56,6 +56,7 @@ async def test_renewals_are_served_while_every_share_is_exhausted(
         assert (await env.members.Heartbeat(renewal)).ack.sequence == 1
 
         assert await code(env.members.Heartbeat(renewal)) is EXHAUSTED, "too soon after the first"
+        assert (await env.admin.GetStatus(admin_pb2.GetStatusRequest())).groups, "one is exempt"
         assert await code(env.admin.GetStatus(admin_pb2.GetStatusRequest())) is EXHAUSTED
         assert await code(env.admin.Pause(admin_pb2.PauseRequest(group="payments"))) is EXHAUSTED
         assert env.node.state.groups["payments"].pause is None
