@@ -10,7 +10,7 @@ import getpass
 import os
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
@@ -50,7 +50,10 @@ MAX_BACKOFF_S = 2.0
 """While nodes are overloaded, the pause doubles up to this."""
 MIN_ATTEMPT_S = 1.0
 """Minimum time that a node gets to respond before the next one is tried."""
+READ_ALONE_S = 4.0
+"""Maximum time for which a read waits for one node before it asks the next one too."""
 REDRAW_INTERVAL_S = 0.2
+NO_ANSWER = "no answer in time"
 
 
 class PendingRequest:
@@ -68,6 +71,8 @@ class PendingRequest:
         """A node may have applied the request although no response arrived."""
         self.errors: dict[str, Exception] = {}
         """The most recent error from each endpoint."""
+        self.reads: dict[str, asyncio.Task[Any]] = {}
+        """By endpoint, the attempts of a read whose results have not been taken yet."""
         self._backoff_s = RETRY_PAUSE_S
 
     def record_failure(self, endpoint: str, error: CoordError) -> None:
@@ -267,6 +272,10 @@ class ClusterClient:
                     "interrupted while waiting for the response"
                 ) from None
             raise
+        finally:
+            for read in pending.reads.values():
+                read.cancel()
+            await asyncio.gather(*pending.reads.values(), return_exceptions=True)
 
     async def _try_each_node(
         self,
@@ -277,44 +286,68 @@ class ClusterClient:
         *,
         long_running: bool,
     ) -> Response | None:
-        """Try every reachable node once. Return None if none completed the request.
-
-        With `long_running`, the first node gets all the remaining time instead of a share.
-        """
-        loop = asyncio.get_running_loop()
-        nodes_left = len(self.channels.endpoints)
+        """Try every reachable node once. Return None if none completed the request."""
         fallback: Response | None = None
+        attempts = self._attempts(pending, response_type, deadline, long_running=long_running)
+        async with aclosing(attempts):
+            async for endpoint, attempt in attempts:
+                try:
+                    response = await attempt
+                    self.guard.note_response(endpoint, response, changing=pending.mutating)
+                    if accept(response) and staleness_of(response) is None:
+                        return response
+                    fallback = fallback or response
+                except (Unavailable, OutcomeUnknown, *ACCESS_ERRORS) as error:
+                    pending.record_failure(endpoint, error)
+                except CoordError as error:
+                    if isinstance(error, TooMuch) and not settles_request(error):
+                        pending.record_failure(endpoint, error)
+                    elif pending.in_doubt and not settles_request(error):
+                        reason = f"no response, then a retry failed: {cause_text(error)}"
+                        raise pending.outcome_unknown(reason) from None
+                    else:
+                        raise
+        return fallback
+
+    async def _attempts(
+        self,
+        pending: PendingRequest,
+        response_type: type[Response],
+        deadline: float,
+        *,
+        long_running: bool,
+    ) -> AsyncGenerator[tuple[str, Awaitable[Response]]]:
+        """Give each node a share of the remaining time, or with `long_running` all of it.
+
+        A read goes on beyond its share, because the next node may be just as slow.
+        """
+        loop, reads = asyncio.get_running_loop(), pending.reads
+        nodes_left = nodes = len(self.channels.endpoints)
         async with aclosing(self.channels.connect_all()) as channels:
             async for endpoint, channel in channels:
+                remaining_s = max(0.0, deadline - loop.time())
+                share_s = (
+                    remaining_s if long_running else max(MIN_ATTEMPT_S, remaining_s / nodes_left)
+                )
+                nodes_left -= 1
                 if isinstance(channel, Unreachable):
                     pending.errors[endpoint] = channel
-                else:
-                    remaining_s = max(0.0, deadline - loop.time())
-                    attempt_s = (
-                        remaining_s
-                        if long_running
-                        else max(MIN_ATTEMPT_S, remaining_s / nodes_left)
+                    continue
+                if pending.mutating or long_running or nodes == 1:
+                    yield endpoint, self._call_node(endpoint, pending, response_type, share_s)
+                    continue
+                if endpoint not in reads:
+                    pending.errors[endpoint] = Unavailable(NO_ANSWER)
+                    reads[endpoint] = asyncio.create_task(
+                        self._call_node(endpoint, pending, response_type, max(share_s, remaining_s))
                     )
-                    try:
-                        response = await self._call_node(
-                            endpoint, pending, response_type, attempt_s
-                        )
-                        self.guard.note_response(endpoint, response, changing=pending.mutating)
-                        if accept(response) and staleness_of(response) is None:
-                            return response
-                        fallback = fallback or response
-                    except (Unavailable, OutcomeUnknown, *ACCESS_ERRORS) as error:
-                        pending.record_failure(endpoint, error)
-                    except CoordError as error:
-                        if isinstance(error, TooMuch) and not settles_request(error):
-                            pending.record_failure(endpoint, error)
-                        elif pending.in_doubt and not settles_request(error):
-                            reason = f"no response, then a retry failed: {cause_text(error)}"
-                            raise pending.outcome_unknown(reason) from None
-                        else:
-                            raise
-                nodes_left -= 1
-        return fallback
+                end_s = loop.time() + min(share_s, READ_ALONE_S * self.channels.timeout_factor)
+                while endpoint in reads and (wait_s := end_s - loop.time()) > 0:
+                    await asyncio.wait(
+                        reads.values(), timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
+                    )
+                    for ended in [name for name, read in reads.items() if read.done()]:
+                        yield ended, reads.pop(ended)
 
     async def _call_node(
         self,
@@ -360,7 +393,7 @@ def to_coord_error(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> 
     if any(key == "grpc-status-details-bin" for key, _ in failure.trailing_metadata() or ()):
         return error
     messages = {
-        grpc.StatusCode.DEADLINE_EXCEEDED: "no answer in time",
+        grpc.StatusCode.DEADLINE_EXCEEDED: NO_ANSWER,
         grpc.StatusCode.UNAVAILABLE: "the connection to the node was lost",
     }
     return type(error)(messages.get(failure.code(), error.message))
