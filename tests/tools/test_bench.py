@@ -12,8 +12,8 @@ from coord.api.v1.admin_pb2_grpc import AdminServiceStub
 from coord.client.transport.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
-from tools.bench import node_faults
-from tools.bench.cases import overload, recovery
+from tools.bench import cpu_quota, node_faults
+from tools.bench.cases import overload, recovery, starved
 from tools.bench.cases.members import Plan, combine_rounds, start_generators
 from tools.bench.cluster import start_cluster
 from tools.bench.generators.grpc_client import open_channel
@@ -129,6 +129,20 @@ async def test_a_process_with_many_members_recovers_from_a_stall_without_the_old
                 await eventually(lambda: members.primaries == 0)
             await members.settle()
             assert members.lost >= members.primaries == 40
+
+
+async def test_a_cpu_quota_costs_independent_groups_their_primaries_until_it_ends() -> None:
+    system = configure_defaults(3000, groups=(), tls=True)
+    async with system.start_nodes() as cluster, AsyncExitStack() as stack:
+        members = starved.SdkMembers(cluster, 3000, stack, 1, group_size=3, independent=True)
+        await members.start(6)
+        promoted_s = members.promoted_s
+        assert members.kept_since(promoted_s) == 2
+        with cpu_quota.limited(starved.node_pids(cluster), 0.0001):
+            await eventually(lambda: members.primaries == 0)
+        await members.settle()
+        assert members.kept_since(promoted_s) == 0
+        assert (await starved.ask_status(cluster)).answered
 
 
 def test_rounds_add_up_losses_and_take_the_median_of_costs() -> None:

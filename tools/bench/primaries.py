@@ -48,11 +48,12 @@ class SdkMembers:
         stack: AsyncExitStack,
         processes: int = PROCESSES,
         group_size: int = 1,
+        independent: bool = False,
     ) -> None:
         assert isinstance(cluster, SecureCoord)
         self._cluster, self._lease_ms, self._stack = cluster, lease_ms, stack
         self.count, self._group_size = 0, group_size
-        self._processes = processes
+        self._processes, self._independent = processes, independent
         self.pids: list[int] = []
         self._reports: dict[int, dict[str, Any]] = {}
         self._lost_s: dict[str, float] = {}
@@ -124,6 +125,7 @@ class SdkMembers:
         process = await spawn(
             *build_command(COORD, "recovery_members"),
             *map(str, (first, self.count, self._processes, self._group_size, JOINING_PER_S)),
+            *["independent"] * self._independent,
             log=log,
             pipe=True,
             endpoints=self._cluster.endpoints,

@@ -86,7 +86,7 @@ async def start(members: int, lease_ms: int) -> AsyncIterator[tuple[SecureCoord,
             cluster = await stack.enter_async_context(system.start_nodes())
         assert isinstance(cluster, SecureCoord)
         with on_cores(set(others)):
-            sdk = SdkMembers(cluster, lease_ms, stack, group_size=GROUP_SIZE)
+            sdk = SdkMembers(cluster, lease_ms, stack, group_size=GROUP_SIZE, independent=True)
             await sdk.start(members)
             await sdk.reconnect()
             await asyncio.sleep(3)  # For the last members' handshakes.

@@ -3,8 +3,8 @@
 With TLS they share no connection, like members on different hosts.
 Counts are printed when they change.
 
-Arguments: FIRST COUNT STEP GROUP_SIZE JOINING_PER_S. Of COUNT members, it runs those with the
-numbers FIRST, FIRST + STEP and so on. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
+Arguments: FIRST COUNT STEP GROUP_SIZE JOINING_PER_S [independent]. Of COUNT members, it runs those
+with the numbers FIRST, FIRST + STEP and so on. Reads COORD_ENDPOINTS, COORD_CA and COORD_TOKEN.
 """
 
 import asyncio
@@ -14,10 +14,13 @@ import os
 import sys
 import time
 from dataclasses import asdict, dataclass, field
+from functools import cache
+from unittest.mock import patch
 
 import uvloop
 
 import coord
+from coord.client.transport.hedging import Unanswered
 
 REPORT_S = 0.1
 
@@ -49,6 +52,14 @@ class Counts:
             await asyncio.sleep(REPORT_S)
 
 
+def make_independent() -> None:
+    """The members of a process adapt to their common load, and limit their attempts together.
+    Without that, each acts as in a process of its own, which would cost too much here."""
+    patch("coord.net.overload.STREAMS_MIN", sys.maxsize).start()
+    own = property(cache(lambda pool: Unanswered()))
+    patch("coord.client.transport.stream.StreamFactory.unanswered", own).start()
+
+
 async def run_member(number: int, group_size: int, counts: Counts) -> None:
     async with coord.Member(
         f"group-{number // group_size}",
@@ -73,4 +84,6 @@ async def main(first: int, count: int, step: int, group_size: int, per_s: int) -
 
 
 if __name__ == "__main__":
-    uvloop.run(main(*map(int, sys.argv[1:])))
+    if "independent" in sys.argv:
+        make_independent()
+    uvloop.run(main(*map(int, sys.argv[1:6])))
