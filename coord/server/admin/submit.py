@@ -33,6 +33,7 @@ class CommandSubmitter:
     ) -> dict[str, Any]:
         """The fields that all commands share. Generates a request id if the caller sent none."""
         request_id = f"{action}/{request.request_id or self._rng.token(12).hex()}"
+        _check_same_target(self._coordinator.state, request_id, request)
         call.request_ids.append(request_id)
         return {
             "request_id": request_id,
@@ -65,4 +66,18 @@ class CommandSubmitter:
                 f"{what} needs every node to have run with feature level {level}: "
                 f"upgrade and start all nodes, then try again",
                 needed_level=level,
+            )
+
+
+def _check_same_target(state: State, request_id: str, request: MutatingRequest) -> None:
+    """Raises Conflict if the audit log shows this id for another group, member or node. The request
+    would otherwise be taken for a retry, and succeed without effect."""
+    if (earlier := state.requests.get(request_id)) is None or getattr(request, "dry_run", False):
+        return
+    names = {getattr(request, field, "") for field in ("group", "member", "name")} - {""}
+    for entry in state.audit:
+        if entry.index == earlier.index and not names.issubset(entry.target.split("/")):
+            raise Conflict(
+                f"this request id was used for '{entry.action}' of {entry.target}; give each "
+                "request its own, from the operating system's random source"
             )
