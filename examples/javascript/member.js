@@ -21,7 +21,7 @@ const REPEAT_MS = 250 // For Handover and Close.
 const CLOSE_MS = 500 // How long each node may take to confirm that the member has left.
 const EXIT_MS = 100 // Work that does not stop is ended this long before the deadline.
 const FAILED_MS = 10000 // How long the member takes no slot after it could not serve under a grant.
-const UNDECIDED = ['UNAVAILABLE', 'NOT_LEADER', 'TOO_MUCH', 'OUTCOME_UNKNOWN']
+const UNDECIDED = ['UNAVAILABLE', 'NOT_LEADER', 'TOO_MUCH', 'OUTCOME_UNKNOWN', 'PERMISSION_DENIED']
 const REMEMBERED = 64 // Unacknowledged heartbeats, and ended sessions.
 
 const milliseconds = (span) => span ? Number(span.seconds) * 1000 + span.nanos / 1e6 : 0
