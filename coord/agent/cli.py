@@ -24,6 +24,7 @@ from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.net.addresses import split_host_port
+from coord.system.files import is_special
 from coord.system.imports import without_collection
 from coord.system.logqueue import stderr
 from coord.system.terminal import HELP_OPTIONS, echo, fit, terminal_width
@@ -104,6 +105,11 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         from coord.agent.runtime import load_modules, select_watchdog
 
     try:
+        if is_special(path) and not path.is_char_device():
+            raise ConfigError(
+                f"{path} is a pipe, which the agent cannot read again after a crash or for a "
+                "reload: name a regular file"
+            )
         agent_config = load(path, command)
         for warning in agent_config.warnings:
             log.warning("%s: %s", path, warning)

@@ -6,12 +6,17 @@ they do not know.
 """
 
 import json
+import os
+import stat
+import sys
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+from coord.cli.paths import STDIN, STDOUT
 from coord.core.state import State
 from coord.errors import Conflict, StorageError
 from coord.system import SystemClock, SystemDisk
@@ -40,6 +45,24 @@ def format_time(wall_ms: int) -> str:
     return datetime.fromtimestamp(wall_ms // 1000, UTC).isoformat()
 
 
+def is_stdout(file: Path) -> bool:
+    with suppress(OSError):
+        if is_stream(file) and os.path.samestat(file.stat(), os.fstat(1)):
+            return True
+    return file == STDOUT
+
+
+def is_stream(file: Path) -> bool:
+    """Whether it is a pipe, a character device or an open descriptor. None of them is replaced."""
+    with suppress(OSError):
+        if stat.S_IFMT(file.stat().st_mode) in (stat.S_IFIFO, stat.S_IFCHR):
+            return True
+        if os.path.realpath(file.parent) == os.path.realpath("/dev/fd"):
+            return True
+        return is_stream(file.parent / file.readlink())
+    return file == STDOUT
+
+
 def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
     """Write the file and return its header. After an error, an existing file is unchanged."""
     header = {
@@ -53,15 +76,27 @@ def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
         "last_raft_term": backup.last_raft_term,
     }
     if backup.stale_source:
-        _check_not_older(file, backup)
+        if os.path.isfile(file) and not is_stream(file):
+            _check_not_older(file, backup)
         header["source"] = backup.stale_source[-MAX_SOURCE_LENGTH:]
-    SystemDisk(file.absolute().parent).close()  # Creates the directory.
     content = json.dumps(header).encode() + b"\n" + backup.state
     try:
-        write_atomically(file, content, mode=0o600, shared_directory=True)
+        _write(file, content)
     except OSError as error:
         raise StorageError(f"{file} cannot be written: {error.strerror}") from error
     return header
+
+
+def _write(file: Path, content: bytes) -> None:
+    if is_stream(file):
+        # Not through sys.stdout, which hides that its reader has gone.
+        with open(os.dup(1), "wb") if is_stdout(file) else file.open("ab") as stream:
+            stream.write(content)
+        return
+    with suppress(FileNotFoundError):
+        file.stat()  # Fails for a loop, and for a link that the kernel would not follow.
+    SystemDisk(file.absolute().parent).close()  # Creates the directory.
+    write_atomically(os.path.realpath(file), content, mode=0o600, shared_directory=True)
 
 
 def _check_not_older(file: Path, backup: Backup) -> None:
@@ -87,9 +122,13 @@ def _check_not_older(file: Path, backup: Backup) -> None:
 def read_backup(file: Path) -> tuple[dict[str, Any], State]:
     """Return the header and the state. Raises StorageError for an invalid or damaged file."""
     try:
-        with file.open("rb") as reader:
+        with (
+            nullcontext(sys.stdin.buffer)
+            if file == STDIN and sys.stdin
+            else file.open("rb") as reader
+        ):
             line = reader.readline(MAX_HEADER_BYTES)
-            stored = reader.read()
+            stored = reader.read() if line.startswith(b"{") else b""  # A device may never end.
     except OSError as error:
         remedy = ". Run this command with sudo" if isinstance(error, PermissionError) else ""
         raise StorageError(f"{file} cannot be read: {error.strerror}{remedy}") from error

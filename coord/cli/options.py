@@ -23,6 +23,7 @@ from click.core import ParameterSource
 from coord.cli.command_table import SECTIONS, LazyCommands
 from coord.cli.output.cells import WIDTH
 from coord.cli.output.pipes import echo_verbatim
+from coord.cli.paths import PathType
 from coord.errors import CoordError, InvalidArgument
 from coord.system.terminal import HELP_OPTIONS, fit
 
@@ -30,8 +31,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 Response = TypeVar("Response", bound="Message")
-FILE = click.Path(path_type=Path, dir_okay=False)
-DIRECTORY = click.Path(path_type=Path, file_okay=False)
+FILE = PathType(dir_okay=False)
+DIRECTORY = PathType(file_okay=False)
 
 
 def parse_duration(text: str) -> int:

@@ -30,7 +30,7 @@ from coord.config.cert_checks import find_problems as find_problems
 from coord.config.chains import is_signed_by, parse
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
-from coord.system.files import write_atomically
+from coord.system.files import is_special, write_atomically
 
 __all__ = [
     "AUTHORITY",
@@ -127,6 +127,11 @@ def retire_authority(folder: Path) -> Path:
     return _write_bundle(folder, [ca for ca in _load_bundle(folder) if ca not in replaced])
 
 
+def is_retired(folder: Path) -> bool:
+    """Whether there has been a rotation, and it is finished."""
+    return not _replaced_authorities(folder) and bool(_previous_authorities(folder))
+
+
 def issued_names(folder: Path) -> list[str]:
     """The names of the certificates in `folder` that its current or an earlier CA issued."""
     authorities = [_load_authority(folder)[0], *_previous_authorities(folder)]
@@ -194,7 +199,10 @@ def issue(
 def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
     """Replaces NAME.crt and NAME.key with a new key and a certificate for the same names. Raises
     ConfigError like `issue`."""
-    file = folder / f"{name}.crt"
+    file, key_file = folder / f"{name}.crt", folder / f"{name}.key"
+    for path in (file, key_file):
+        if is_special(path):
+            raise ConfigError(f"{path} is not a regular file; move it away first")
     try:
         old = x509.load_pem_x509_certificate(file.read_bytes())
     except (OSError, ValueError):
@@ -206,9 +214,16 @@ def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
     certificate, key = _sign(folder, name, kind, hosts, days)
     new = _write(folder, f"{name}.new", certificate, key)
     # A reader between the two renames sees a mismatched key, and retries.
-    for path, suffix in zip(reversed(new), ("key", "crt"), strict=True):
-        path.replace(folder / f"{name}.{suffix}")
-    return file, folder / f"{name}.key"
+    try:
+        for path, target in zip(reversed(new), (key_file, file), strict=True):
+            if target.is_symlink():  # It may lead to another file system.
+                _replace(target, path.read_bytes(), path.stat().st_mode & 0o777)
+            else:
+                path.replace(target)
+    finally:
+        for path in new:
+            path.unlink(missing_ok=True)
+    return file, key_file
 
 
 def _sign(
@@ -279,9 +294,9 @@ def _write_bundle(folder: Path, authorities: Iterable[x509.Certificate]) -> Path
 
 
 def _replace(path: Path, data: bytes, mode: int) -> None:
-    """Readers see the old or the new content, also after a crash."""
+    """Readers see the old or the new content, also after a crash. A link is kept."""
     try:
-        write_atomically(path, data, mode=mode, shared_directory=True)
+        write_atomically(os.path.realpath(path), data, mode=mode, shared_directory=True)
     except OSError as error:
         raise ConfigError(f"cannot write {path}: {error.strerror}") from None
 

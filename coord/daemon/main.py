@@ -6,6 +6,7 @@ import os
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from coord.daemon.imports import fast_imports
+from coord.system.files import is_special
 
 with fast_imports():
     from coord.daemon.wiring import coord_version, start_node
@@ -177,6 +178,12 @@ async def _run_and_exit(serving: Coroutine[Any, Any, int]) -> int:
     os._exit(code)
 
 
+def _load_again(path: Path) -> Config:
+    if is_special(path):  # Opening a named pipe would block the node.
+        raise ConfigError(f"{path} is not a regular file: restart the node to change its settings")
+    return load(path)
+
+
 async def _serve(
     path: Path, name: str, first_start: bool, joins: bool, listen: dict[str, str]
 ) -> int:
@@ -200,7 +207,7 @@ async def _serve(
                 name,
                 first_start=first_start,
                 joins=joins,
-                load_config=lambda: load(path),
+                load_config=lambda: _load_again(path),
                 file=file,
             )
         )

@@ -73,6 +73,8 @@ class Edits:
     def vacate(self, *paths: Path) -> None:
         """Like `reserve`, for files that may exist."""
         for path in filter(Path.exists, paths):
+            if path.is_symlink() or not path.is_file():
+                raise ConfigError(f"{path} must be replaced, but is no regular file: move it away")
             old, mode = path.read_bytes(), stat.S_IMODE(path.stat().st_mode)
             path.unlink()
             self._undo.callback(write_atomically, path, old, mode=mode, shared_directory=True)

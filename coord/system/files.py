@@ -1,9 +1,20 @@
 """Durable changes to single files."""
 
+import errno
 import os
+import stat
 from contextlib import suppress
 
 from coord.system.randomness import SystemRandomSource
+
+
+def is_special(path: str | os.PathLike[str]) -> bool:
+    """Whether the path leads to a pipe, a device or a socket."""
+    try:
+        mode = os.stat(path).st_mode
+    except OSError:
+        return False
+    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
 
 
 def write_atomically(
@@ -15,12 +26,14 @@ def write_atomically(
     shared_directory: bool = False,
 ) -> None:
     """Replaces a file durably. Readers see the old or the new content, also after a power loss.
-    Raises OSError.
+    Raises OSError, also for a pipe or a device.
 
     `mode` applies whatever the umask, and `owner` is a user ID and a group ID. The temporary file
     is PATH.new, so the next write removes one that a crash has left. With `shared_directory` it has
     a random name instead, because PATH.new may belong to a user or to a concurrent writer.
     """
+    if is_special(path):
+        raise OSError(errno.EINVAL, "Not a regular file", os.fspath(path))
     directory, name = os.path.split(path)
     if shared_directory:
         temporary = os.path.join(directory, f".{name}.{SystemRandomSource().token(4).hex()}")

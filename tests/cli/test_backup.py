@@ -1,7 +1,10 @@
 """`coordctl backup`: file format, permissions, corruption checks and restore."""
 
 import json
+import os
 import stat
+import subprocess
+import sys
 from hashlib import sha256
 from pathlib import Path
 
@@ -44,6 +47,35 @@ def test_file_is_a_json_header_followed_by_the_state(coordctl, state) -> None:
     assert stored == state
     assert stat.S_IMODE(FILE.stat().st_mode) == 0o600
     assert [*Path().iterdir()] == [FILE]
+
+
+@pytest.mark.slow
+def test_a_backup_passes_through_standard_output_or_the_command_fails(coordctl, node) -> None:
+    save = [Path(sys.executable).with_name("coordctl"), "-e", node.endpoint, "backup", "save"]
+    done = subprocess.run([*save, "-", "-o", "json"], capture_output=True, check=True)
+    assert coordctl("backup", "inspect", "-", input=done.stdout).exit_code == 0
+    assert b"sha256" in done.stderr
+    assert not [*Path().iterdir()]
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as broken:
+        assert subprocess.run([*save, "-"], stdout=broken).returncode == 1
+
+
+def test_save_writes_into_a_named_pipe(coordctl, state) -> None:
+    os.mkfifo(FILE)
+    with open(os.open(FILE, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        assert coordctl("backup", "save", "--force", str(FILE)).exit_code == 0
+        assert reader.read().endswith(state)
+    assert FILE.is_fifo()
+
+
+def test_save_keeps_a_link(coordctl, state) -> None:
+    FILE.symlink_to("target")
+    assert coordctl("backup", "save", str(FILE)).exit_code == 2
+    assert coordctl("backup", "save", "--force", str(FILE)).exit_code == 0
+    assert FILE.is_symlink()
+    assert Path("target").read_bytes().endswith(state)
 
 
 def test_save_overwrites_only_with_force(coordctl) -> None:

@@ -273,10 +273,10 @@ def check_locks(testbed):
 
 
 def check_overrides(testbed):
-    """This cluster has no wait to end, so `end-wait` must reach the nodes and be refused."""
+    """This cluster has no wait to end, so `end-wait` must reach the nodes and change nothing."""
     for line in testbed.take("end-wait"):
         code, output = invoke(line)
-        assert code == 3, f"{line}\n{output}"
+        assert (code, "Nothing to change" in output) == (0, True), f"{line}\n{output}"
     for line in testbed.take("group delete .*--now"):
         run("coordctl group create unused")
         run(line.replace("payments", "unused"))

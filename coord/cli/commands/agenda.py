@@ -18,6 +18,7 @@ from coord.cli.output.render import (
     timezone_name,
 )
 from coord.cli.rpc.endpoints import connect
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 
 
 def schedule(
@@ -133,5 +134,7 @@ def cancel(settings: CliSettings, id: str, change: ChangeOptions) -> None:
 
 def cancel_operation(settings: CliSettings, id: str, change: ChangeOptions) -> None:
     request = admin_pb2.CancelAppointmentRequest(id=id, **change.fields)
-    response = connect(settings).call(request, admin_pb2.CancelAppointmentResponse)
+    cluster = connect(settings)
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(request, admin_pb2.CancelAppointmentResponse)
     settings.show_change(response, change, f"{id} is cancelled.")

@@ -5,7 +5,10 @@ cluster ID and epoch produce the same state on every machine, and the nodes comp
 before they join.
 """
 
+import os
 import shlex
+import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -13,19 +16,20 @@ from typing import Any
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.backup_file import format_time, read_backup, write_backup
+from coord.cli.backup_file import format_time, is_stdout, is_stream, read_backup, write_backup
 from coord.cli.backup_sources import from_any_node, from_data_directory, from_majority
 from coord.cli.commands.end_wait import send_end_wait
-from coord.cli.options import FILE, ChangeOptions, CliSettings, CommandGroup, mutating
+from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
+from coord.cli.paths import STDIN, STDOUT, PathType
 from coord.cli.restore_plan import build_initial_state, check_new_id
 from coord.cli.rpc.endpoints import connect
 from coord.config import load
 from coord.core.state import State
 from coord.wire.states import encode_state
 
-BACKUP_FILE = click.Path(path_type=Path, dir_okay=False, exists=True, readable=False)
+BACKUP_FILE = PathType(STDIN, dir_okay=False, exists=True, readable=False)
 
 
 @click.group(cls=CommandGroup)
@@ -34,7 +38,7 @@ def backup() -> None:
 
 
 @backup.command()
-@click.argument("file", type=FILE)
+@click.argument("file", type=PathType(STDOUT, dir_okay=False, readable=False))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.option(
     "--stale",
@@ -53,7 +57,8 @@ def save(
 ) -> None:
     """Save a consistent copy of the state of a running cluster.
 
-    If the cluster has lost its majority, use --stale or --data-dir.
+    If the cluster has lost its majority, use --stale or --data-dir. FILE may be a pipe, or - for
+    standard output. The summary then goes to standard error.
 
     Protect the file like a password: it contains what is needed to impersonate members' sessions.
 
@@ -62,12 +67,15 @@ def save(
       coordctl backup save coord-$(date +%F).backup
       coordctl backup save --stale survivor.backup
     """
-    if file.exists() and not force:
+    to_stdout = is_stdout(file)
+    if to_stdout and (sys.stdout is None or sys.stdout.isatty()):
+        raise click.UsageError("a backup is binary and secret: send it to a pipe or a file.")
+    if os.path.lexists(file) and not (force or is_stream(file)):
         raise click.UsageError(f"{file} exists: choose another name, or add --force.")
     if not file.absolute().parent.is_dir():
         raise click.UsageError(f"directory {file.parent} does not exist.")
     if data_dir:
-        if file.absolute().parent.resolve().is_relative_to(data_dir.resolve()):
+        if Path(os.path.realpath(file)).is_relative_to(data_dir.resolve()):
             raise click.UsageError(f"{file} is inside the data directory: save it elsewhere.")
         taken = from_data_directory(data_dir)
     elif stale:
@@ -80,7 +88,9 @@ def save(
     warn_if_stale(header)
     saved = f"{file}: {format_size(len(taken.state))}, state at log index {taken.applied_index}"
     hint = f"To inspect it: coordctl backup inspect {quote(str(file))}"
-    settings.show_result({"file": str(file), **header}, [saved, hint])
+    with redirect_stdout(sys.stderr if to_stdout else sys.stdout):
+        lines = [saved] if is_stream(file) else [saved, hint]
+        settings.show_result({"file": str(file), **header}, lines)
 
 
 def warn(text: str) -> None:
@@ -99,7 +109,7 @@ def warn_if_stale(header: dict[str, Any]) -> None:
 @backup.command()
 @click.argument("file", type=BACKUP_FILE)
 def inspect(settings: CliSettings, file: Path) -> None:
-    """Verify a backup and summarize its contents. Works offline.
+    """Verify a backup and summarize its contents. Works offline. FILE may be - for standard input.
 
     \b
     Example:

@@ -180,13 +180,16 @@ def retire(settings: CliSettings, directory: Path) -> None:
       coordctl certs renew --all
       coordctl certs retire
     """
-    from coord.config.certs import retire_authority
+    from coord.config.certs import AUTHORITY, is_retired, retire_authority
 
-    ca = retire_authority(directory)
+    done = is_retired(directory)
+    ca = directory / f"{AUTHORITY}.crt" if done else retire_authority(directory)
     if settings.as_json:
         settings.show_json({"ca": str(ca)})
         return
-    click.echo(f"Removed the old CA from {ca}.")
+    click.echo(
+        f"Nothing to change: {ca} has no old CA." if done else f"Removed the old CA from {ca}."
+    )
     click.echo("Once every node and client has its new certificate, install it on all of them.")
     _mention_deploy(directory)
 

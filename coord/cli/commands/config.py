@@ -11,6 +11,7 @@ from coord.cli.commands.config_sync import apply, diff
 from coord.cli.options import CliSettings, CommandGroup
 from coord.cli.output.errors import WRONG_USAGE
 from coord.cli.output.render import GOOD, WARN, colorize, format_ms, pluralize, records, table, wrap
+from coord.cli.paths import STDIN, PathType
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import Config, TimingReport, analyze_timing, format_finding, load
 from coord.errors import ConfigError
@@ -22,7 +23,7 @@ def config() -> None:
 
 
 @config.command()
-@click.argument("file", required=False, type=click.Path(path_type=Path))
+@click.argument("file", required=False, type=PathType(STDIN))
 def check(settings: CliSettings, file: Path | None) -> None:
     """Validate a cluster.toml and report all errors with line numbers.
 

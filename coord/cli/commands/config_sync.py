@@ -14,11 +14,13 @@ from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import DIFFERS
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import GOOD, WARN, colorize, pluralize, printable, records, wrap
+from coord.cli.paths import STDIN, PathType
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG, connect
 from coord.config.diff import Action, ClusterConfig, Difference, Plan, compare, compare_running
 from coord.config.document import read_file
 from coord.core.spec import Failback
+from coord.system.files import is_special
 from coord.wire.api import duration_from_proto
 from coord.wire.configuration import (
     group_from_proto,
@@ -33,9 +35,16 @@ class Comparison:
 
     def __init__(self, settings: CliSettings, path: Path | None) -> None:
         self.path = path or settings.config or DEFAULT_CONFIG
-        file = read_file(self.path)
         # FILE also names the nodes, unless an option or a variable does.
-        self.client: ClusterClient = connect(replace(settings, config=settings.config or self.path))
+        config: Path | None = settings.config or self.path
+        if config == self.path and is_special(self.path):  # It can be read only once.
+            if not settings.endpoints or (settings.config and "endpoints" not in settings.explicit):
+                raise click.UsageError(
+                    f"{self.path} is not a regular file: name the nodes with -e or another file."
+                )
+            config = None
+        file = read_file(self.path)
+        self.client: ClusterClient = connect(replace(settings, config=config))
         response = self.client.call(admin_pb2.GetConfigRequest(), admin_pb2.GetConfigResponse)
         groups = map(group_from_proto, response.groups)
         self.cluster = ClusterConfig(
@@ -106,7 +115,7 @@ def _echo(lines: Iterator[str], *, err: bool = False) -> None:
 
 
 @click.command(cls=Command)
-@click.argument("file", required=False, type=click.Path(path_type=Path))
+@click.argument("file", required=False, type=PathType(STDIN))
 def diff(settings: CliSettings, file: Path | None) -> None:
     """Show the settings in a cluster.toml that are not in effect in the cluster.
 
@@ -135,7 +144,7 @@ def diff(settings: CliSettings, file: Path | None) -> None:
 
 
 @click.command(cls=Command)
-@click.argument("file", required=False, type=click.Path(path_type=Path))
+@click.argument("file", required=False, type=PathType(STDIN))
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @mutating
 def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOptions) -> None:

@@ -7,6 +7,7 @@ from coord.cli.options import ChangeOptions, CliSettings
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, colorize, wrap
 from coord.cli.rpc.endpoints import connect
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 
 
 def confirm_stopped(who: str) -> None:
@@ -25,11 +26,12 @@ def send_end_wait(
     yes: bool,
 ) -> None:
     cluster = connect(settings)
-    if not (yes or change.dry_run):
-        dry_run = admin_pb2.EndWaitRequest(
-            group=request.group, restore=request.restore, dry_run=True
-        )
-        cluster.call(dry_run, admin_pb2.EndWaitResponse)
-        confirm_stopped(who)
-    response = cluster.call(request, admin_pb2.EndWaitResponse)
+    with succeed_if_unchanged(settings, cluster, request):
+        if not (yes or change.dry_run):
+            dry_run = admin_pb2.EndWaitRequest(
+                group=request.group, restore=request.restore, dry_run=True
+            )
+            cluster.call(dry_run, admin_pb2.EndWaitResponse)
+            confirm_stopped(who)
+        response = cluster.call(request, admin_pb2.EndWaitResponse)
     settings.show_change(response, change, f"The wait for {who} has ended.")

@@ -34,6 +34,7 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 from coord.core.levels import required_level
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import GroupSpec
@@ -227,7 +228,8 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
     apply_options(request.spec, given)
     cluster = connect(settings)
     check_support(cluster, _spec_of(given))
-    response = cluster.call(request, admin_pb2.CreateGroupResponse)
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(request, admin_pb2.CreateGroupResponse)
     settings.show_change(response, change, f"{group} is created; its first member will be primary.")
 
 
@@ -287,18 +289,19 @@ def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: Chan
         confirm_stopped(f"the primary of {group}")
     request = admin_pb2.DeleteGroupRequest(name=group, **change.fields)
     end_wait = admin_pb2.EndWaitRequest(group=group, **change.fields)
-    try:
-        response = cluster.call(request, admin_pb2.DeleteGroupResponse)
-    except NotFound:
-        if not now:
-            raise
-        # After a restore, a name can have a wait and no group.
-        header = cluster.call(end_wait, admin_pb2.EndWaitResponse).header
-        response = admin_pb2.DeleteGroupResponse(header=header)
-    else:
-        if now and not change.dry_run:
-            with suppress(NotFound):  # It had no wait, and is gone.
-                cluster.call(end_wait, admin_pb2.EndWaitResponse)
+    with succeed_if_unchanged(settings, cluster, request):
+        try:
+            response = cluster.call(request, admin_pb2.DeleteGroupResponse)
+        except NotFound:
+            if not now:
+                raise
+            # After a restore, a name can have a wait and no group.
+            header = cluster.call(end_wait, admin_pb2.EndWaitResponse).header
+            response = admin_pb2.DeleteGroupResponse(header=header)
+        else:
+            if now and not change.dry_run:
+                with suppress(NotFound):  # It had no wait, and is gone.
+                    cluster.call(end_wait, admin_pb2.EndWaitResponse)
     settings.show_change(
         response, change, f"{group} will be deleted once its owners have released it."
     )

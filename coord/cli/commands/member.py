@@ -10,6 +10,7 @@ from coord.cli.commands.drain import run_drain
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
 from coord.cli.rpc.endpoints import connect
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 from coord.wire.conditions import NOT_SERVING, staleness_of
 from coord.wire.replication import decode_replication
 
@@ -175,5 +176,7 @@ def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions
       coordctl member remove payments gateway-1
     """
     request = admin_pb2.RemoveMemberRequest(group=group, member=member, **change.fields)
-    response = connect(settings).call(request, admin_pb2.RemoveMemberResponse)
+    cluster = connect(settings)
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(request, admin_pb2.RemoveMemberResponse)
     settings.show_change(response, change, f"{member} is removed from {group}.")

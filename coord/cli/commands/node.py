@@ -11,6 +11,7 @@ from coord.cli.commands.completion import NODE
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, Cell, format_duration, format_size, table
 from coord.cli.rpc.endpoints import connect
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 from coord.errors import OutcomeUnknown, after_change
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -110,7 +111,9 @@ def add(
       coordd --config cluster.toml --node n4       # on the new machine
     """
     request = admin_pb2.AddNodeRequest(name=name, observer=observer, **addresses, **change.fields)
-    response = connect(settings).call(request, admin_pb2.AddNodeResponse)
+    cluster = connect(settings)
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(request, admin_pb2.AddNodeResponse)
     role = "is an observer" if observer else "will vote once it has caught up"
     start = f"Start it with: {_start_command(name)}"
     settings.show_change(response, change, f"{name} was added and {role}. {start}")
@@ -129,7 +132,9 @@ def remove(settings: CliSettings, name: str, change: ChangeOptions) -> None:
       coordctl node remove n4
     """
     request = admin_pb2.RemoveNodeRequest(name=name, **change.fields)
-    response = connect(settings).call(request, admin_pb2.RemoveNodeResponse)
+    cluster = connect(settings)
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(request, admin_pb2.RemoveNodeResponse)
     settings.show_change(response, change, f"{name} was removed.")
 
 
@@ -169,6 +174,9 @@ def transfer_leader(settings: CliSettings, to: str, change: ChangeOptions) -> No
     cluster = connect(settings)
     request = admin_pb2.TransferLeadershipRequest(to=to, **change.fields)
     response = cluster.call(request, admin_pb2.TransferLeadershipResponse)
+    if to and to == response.header.node == response.header.leader:
+        settings.show(response, lambda _: [f"Nothing to change: {to} is already the leader."])
+        return
     if change.dry_run:
         settings.show(
             response, lambda response: change.format_result(f"{response.header.leader} steps down.")

@@ -10,6 +10,7 @@ import click
 from coord.cli.commands.deploy import delete_data_option, yes_option
 from coord.cli.options import CliSettings, CommandGroup, ProgramCommand
 from coord.cli.output.prompts import confirm_or_exit
+from coord.cli.paths import PathType
 from coord.net.addresses import join_address
 
 port_option = partial(click.option, type=click.IntRange(1, 65_535), metavar="PORT")
@@ -181,7 +182,7 @@ def password(settings: CliSettings, name: str, account: str) -> None:
 
 @service.command()
 @click.argument("name")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=PathType(regular=True, dir_okay=False))
 @dbname_option
 def backup(settings: CliSettings, name: str, file: Path, dbname: str) -> None:
     """Save a consistent dump of a service's database to a new file.
@@ -202,7 +203,7 @@ def backup(settings: CliSettings, name: str, file: Path, dbname: str) -> None:
 
 @service.command()
 @click.argument("name")
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument("file", type=PathType(regular=True, exists=True, dir_okay=False))
 @dbname_option
 @yes_option
 @click.option(

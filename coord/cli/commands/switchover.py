@@ -14,6 +14,7 @@ from coord.cli.output.transitions import format_delay, format_movement
 from coord.cli.parsing.times import FutureTime, at_option
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.moves import read_allowance_ms
+from coord.cli.rpc.unchanged import succeed_if_unchanged
 
 SWITCHOVER_TIMEOUT_MS = 30_000
 """An owner has 10 s to release by default; after that its lease has to expire."""
@@ -72,12 +73,14 @@ def switchover(
         group=group, to=to, slot=slot, reason=reason, force=force, **change.fields
     )
     cluster = connect(settings)
-    response = cluster.call(
-        request,
-        admin_pb2.SwitchoverResponse,
-        default_timeout_ms=SWITCHOVER_TIMEOUT_MS + read_allowance_ms(cluster, group),
-        waiting_text=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
-    )
+    with succeed_if_unchanged(settings, cluster, request):
+        response = cluster.call(
+            request,
+            admin_pb2.SwitchoverResponse,
+            default_timeout_ms=SWITCHOVER_TIMEOUT_MS + read_allowance_ms(cluster, group),
+            waiting_text=f"{group}: waiting for the primary to hand over to "
+            + (to or "the best standby"),
+        )
     settings.show(
         response,
         lambda response: [
@@ -127,19 +130,20 @@ def failover(
         group=group, to=to, slot=slot, now=now, reason=reason, **change.fields
     )
     prompt = not change.dry_run and not yes
-    if prompt:
-        dry_run = admin_pb2.FailoverRequest()
-        dry_run.CopyFrom(request)
-        dry_run.dry_run = True
-        confirm_failover(cluster.call(dry_run, admin_pb2.FailoverResponse), request)
-    response = cluster.call(
-        request,
-        admin_pb2.FailoverResponse,
-        default_timeout_ms=FAILOVER_TIMEOUT_MS
-        + (0 if now else read_allowance_ms(cluster, group, leases=1)),
-        waiting_text=f"{group}: making {to} primary"
-        + ("" if now else ", once the old lease expires"),
-    )
+    with succeed_if_unchanged(settings, cluster, request):
+        if prompt:
+            dry_run = admin_pb2.FailoverRequest()
+            dry_run.CopyFrom(request)
+            dry_run.dry_run = True
+            confirm_failover(cluster.call(dry_run, admin_pb2.FailoverResponse), request)
+        response = cluster.call(
+            request,
+            admin_pb2.FailoverResponse,
+            default_timeout_ms=FAILOVER_TIMEOUT_MS
+            + (0 if now else read_allowance_ms(cluster, group, leases=1)),
+            waiting_text=f"{group}: making {to} primary"
+            + ("" if now else ", once the old lease expires"),
+        )
     if prompt:
         response.ClearField("losses")  # Already printed with the prompt.
     settings.show(

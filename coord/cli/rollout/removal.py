@@ -28,6 +28,8 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
     """Returns the lines of its result. Each step can be repeated."""
     surveys = _survey(site, list(site.load().hosts))
     units = [one for one in _units(surveys) if one[1].kind != "node" and _service(one[1]) == name]
+    if not units and (site.directory / removal.REMOVED / f"{name}-1").exists():
+        return [f"Nothing to change: {name} is already removed."]
     if not units:
         raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())

@@ -203,5 +203,5 @@ class Registration:
     def _write(self, path: Path, text: str) -> None:
         if text:
             write_atomically(path, text.encode())
-        else:
+        elif path.is_file():
             path.unlink(missing_ok=True)

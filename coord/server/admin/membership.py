@@ -75,10 +75,14 @@ class MembershipHandlers:
         def updated(roster: Roster) -> Roster:
             existing = roster.node(name)
             if existing is not None and not request.replace:
-                raise AlreadyExists(
+                error = AlreadyExists(
                     f"there is a node '{name}' already; if it lost its disk: coordctl node replace "
-                    f"{name}"
+                    f"{name}",
+                    epoch=roster.epoch,
                 )
+                if _describes(request, existing):
+                    error.facts["unchanged"] = "true"
+                raise error
             if existing is None and request.replace:
                 raise _unknown_node_error(name, roster)
             return roster.with_node(_node_from_request(request, existing or Node(name=name)))
@@ -233,7 +237,13 @@ async def _retry(action: str, attempt: Callable[[int], Awaitable[T]], timeout_ms
 
 def _unknown_node_error(name: str, roster: Roster) -> NotFound:
     names = ", ".join(sorted(node.name for node in roster.nodes))
-    return NotFound(f"there is no node '{name[:100]}' (nodes: {names})")
+    return NotFound(f"there is no node '{name[:100]}' (nodes: {names})", epoch=roster.epoch)
+
+
+def _describes(request: admin_pb2.AddNodeRequest, node: Node) -> bool:
+    fields = (*_ADDRESS_FIELDS, "zone")
+    same = all(getattr(request, field) in ("", getattr(node, field)) for field in fields)
+    return same and request.observer == (node.role == NodeRole.OBSERVER)
 
 
 def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Node:

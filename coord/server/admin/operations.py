@@ -24,7 +24,7 @@ from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
-from coord.errors import Conflict, InvalidArgument, NotFound
+from coord.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from coord.node.interface import Coordinator
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
@@ -101,6 +101,11 @@ class Operations:
         self._slots_pending += added
         try:
             state = await self._submitter.submit(command, call, dry_run=request.dry_run)
+        except AlreadyExists as error:
+            group = self._coordinator.state.groups.get(command.name)
+            if group and not group.deleting and group.spec == command.spec:
+                error.facts["unchanged"] = "true"
+            raise
         finally:
             self._slots_pending -= added
         return self._queries.group_to_proto(find_group(state, request.name))
@@ -388,9 +393,8 @@ class Operations:
             # Not one of the call's commands: an audit entry alone changes nothing.
             **self._submitter.common_fields("transfer", request, AdminCall(actor=call.actor)),
         )
-        repeated = command.request_id in self._coordinator.state.requests
         await self._submitter.submit(command, call, dry_run=request.dry_run)
-        if request.dry_run or (repeated and request.to == self._coordinator.name):
+        if request.dry_run or request.to == self._coordinator.name:
             return admin_pb2.TransferLeadershipResponse(header=self._headers.now())
         if not self._coordinator.transfer_leadership(NodeName(request.to) if request.to else None):
             raise Conflict(
