@@ -193,7 +193,7 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield ""
         yield from format_delay_summary(group)
     yield ""
-    yield from table([f"SETTING ({group.generation})", "VALUE"], format_settings(group.spec))
+    yield from table(["SETTING", "VALUE"], format_settings(group.spec))
 
 
 def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
