@@ -84,7 +84,8 @@ pickle.dump([outcomes(*run) for run in pickle.load(sys.stdin.buffer)], sys.stdou
 )
 def test_random_logs_have_the_same_effect_in_an_earlier_release(release, mix, tmp_path):
     logs, runs = [], []
-    for seed, level in enumerate([5] * 12 if mix == "failsafe" else [0, 3, 4, 5] * 3):
+    levels = [5] * 12 if mix == "failsafe" else [0, 3, 4, 5] * 3
+    for seed, level in enumerate(levels + [release.level] * 6):
         log, limits = RandomLog(seed, level, mix == "failsafe"), {} if seed % 3 else SMALL_LIMITS
         with limited(limits):
             log.extend({"found": 1}, 1)

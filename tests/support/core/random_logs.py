@@ -1,11 +1,19 @@
-"""Random logs with every command of feature level 5. Most commands fit the state; some do not."""
+"""Random logs with every command of feature level 5, and with the locks and receipts of later
+levels. Most commands fit the state; some do not."""
 
 import random
 from dataclasses import replace
 
 from coord.core import commands as c
 from coord.core.fsm.machine import apply
-from coord.core.levels import CONFIGURE_LEVEL, FAILSAFE_LEVEL, LINEAGE_LEVEL
+from coord.core.levels import (
+    CONFIGURE_LEVEL,
+    FAILSAFE_LEVEL,
+    LINEAGE_LEVEL,
+    LOCK_LEVEL,
+    LOCK_OPTIONS_LEVEL,
+    RECEIPT_LEVEL,
+)
 from coord.core.nodes import initial_roster
 from coord.core.schedule import Appointment, ScheduledAction
 from coord.core.state import (
@@ -14,6 +22,7 @@ from coord.core.state import (
     Group,
     GroupSpec,
     Lineage,
+    LockMode,
     Opening,
     Settings,
     State,
@@ -97,7 +106,16 @@ class RandomLog:
         return c.Found(settings=replace(SETTINGS, drift_ppm=self.any(100, 9000)), groups=groups)
 
     def raise_level(self):
-        return c.RaiseLevel(level=self.any(self.level, self.level, min(3, self.level)))
+        level = self.any(self.level, self.level, min(3, self.level))
+        return c.RaiseLevel(level=level, receipt_key=b"k" * 16 if level >= RECEIPT_LEVEL else b"")
+
+    def lock_options(self):
+        options = {}
+        if self.level >= LOCK_LEVEL:
+            options |= {"lock": self.any(*LockMode), "reports_serving": self.any(False, True)}
+        if self.level >= LOCK_OPTIONS_LEVEL and options["lock"]:
+            options |= {"create": self.any(False, True), "min_hold_ms": self.usually(0, 1000)}
+        return options
 
     def open(self):
         group, member = self.name(), self.any(*MEMBERS)
@@ -112,6 +130,7 @@ class RandomLog:
             region=self.any("eu", "us"),
             priority=5,
             weight=50,
+            **self.lock_options(),
             capacity=self.any(0, 1, 2),
             nofailover=self.usually(False, True),
             labels=(("key", "value"),),
