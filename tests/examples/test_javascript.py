@@ -438,7 +438,9 @@ async def test_a_waiting_node_is_not_left_early(scripted):
         _, beats = await nodes.fresh("beats")
         assert beats.accept_waiting
         stream.send(waiting={})
-        for _ in range(20):  # They take more than a sixth of the lease.
+        now = asyncio.get_running_loop().time
+        until = now() + 1.2  # It would leave a silent node after a sixth of the lease.
+        while now() < until:
             await nodes.next("beats")
         assert nodes.streams == [stream]
 

@@ -65,6 +65,8 @@ def _why_missing(name):
     if name == "fuse":
         error = _error_in_namespaces(": <>/dev/fuse")
         return error and f"needs FUSE: {error}"
+    if name == "systemd" and os.geteuid() and not os.path.isdir("/run/systemd"):
+        return "systemd-analyze needs root on a system that systemd has not booted"
     program, package = PROGRAMS[name]
     return "" if find_program(program) else f"needs {program}: apt-get install {package}"
 

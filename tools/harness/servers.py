@@ -36,10 +36,11 @@ def bin_dir(database: str) -> Path | None:
     if os.environ.get("MYSQL_BIN"):
         return Path(os.environ["MYSQL_BIN"])
     for found in (f"{sys.prefix}/mysql/bin/mysqld", shutil.which("mysqld") or ""):
-        # MariaDB installs a link named mysqld. The server's user must be able to run the binary.
+        # MariaDB installs a link named mysqld. Root runs the server as another user.
         server = Path(found).resolve()
         genuine = server.name == "mysqld" and server.exists()
-        if genuine and all(path.stat().st_mode & 1 for path in (server, *server.parents)):
+        modes = (path.stat().st_mode for path in (server, *server.parents))
+        if genuine and (os.geteuid() != 0 or all(mode & 1 for mode in modes)):
             return server.parent
     return None
 
