@@ -26,7 +26,7 @@ def count_without_primary(state: State, group: Group, age_ms: Callable[[WallMs],
         transition.index
         for transition in state.history.get(group.name, ())
         if transition.starting
-        and transition.cause not in (*OUTAGES, Cause.VACANT)
+        and transition.cause not in (*OUTAGES, Cause.VACANT, Cause.RESTORED)
         and age_ms(transition.at_ms) < HANDOVER_MS
     }
     return sum(slot.starting not in handovers for slot in unserved)

@@ -73,6 +73,16 @@ class Timeline:
             return apparent_ms
         return elapsed_ms
 
+    def apparent_age_ms(self, at_ms: WallMs, now_ms: WallMs) -> int | None:
+        """For reports: as `age_ms`, but the wall clocks are believed about any downtime. None if
+        they have gone back, or most of them do not agree."""
+        if at_ms > max(period.last_ms or now_ms for period in self.periods) + TOLERANCE_MS:
+            return None
+        if self.current.trust is Trust.NONE and at_ms < self.current.first_ms - TOLERANCE_MS:
+            return None
+        settled = any(period.trust is Trust.SETTLED for period in self.periods)
+        return (self if settled else self.with_trust(Trust.SETTLED)).age_ms(at_ms, now_ms)
+
     def may_have_skipped(self, at_ms: WallMs) -> bool:
         """Whether `at_ms` may only seem past, because the nodes started with wrong wall clocks."""
         return self.current.trust < Trust.SETTLED and at_ms < self.current.first_ms - SETTLE_MS

@@ -7,7 +7,7 @@ the first outcome.
 Class and field names match the messages in proto/coord/store/v1 and cannot change.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from coord.core import levels
@@ -94,6 +94,13 @@ class Renew:
     taken: tuple[Taken, ...] = ()
     progress: tuple[Progress, ...] = field_since(levels.GRANT_RULES_LEVEL, ())
     serving: tuple[Serving, ...] = field_since(levels.SERVING_LEVEL, ())
+    at_ms: WallMs = field(
+        default=WallMs(0),
+        repr=False,
+        compare=False,
+        metadata={"since": levels.Since(levels.DOWNTIME_LEVEL)},
+    )
+    """Has no effect on the state. See `coord.core.renewal_times`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,6 +170,8 @@ class Reasoning:
     evidence: str = ""
     actor: str = ""
     verdicts: tuple[Verdict, ...] = ()
+    partial: bool = field_since(levels.DOWNTIME_LEVEL, False)
+    exempt: bool = field_since(levels.DOWNTIME_LEVEL, False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

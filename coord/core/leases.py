@@ -107,11 +107,18 @@ class LeaseClock:
     def outage_ended(self, duration_ms: float) -> None:
         self._outages.append((self.now_ms, duration_ms))
 
+    def had_outage(self, within_ms: int, ttl_ms: int) -> bool:
+        """Whether an outage that matters to such a lease has ended within the last `within_ms`."""
+        return any(self.now_ms - at_ms < within_ms for at_ms in self._outage_ends(ttl_ms))
+
+    def _outage_ends(self, ttl_ms: int) -> list[MonoMs]:
+        return [at_ms for at_ms, duration_ms in self._outages if duration_ms > ttl_ms / 3]
+
     def grace_until_ms(self, ttl_ms: int, drift_ppm: int) -> MonoMs:
         """Until when a session in failsafe mode must not expire, so that its member has a whole
         lease to reconnect after an outage. A mere election does not count: it would delay a
         failover whose primary died together with the leader."""
-        ends = [at_ms for at_ms, duration_ms in self._outages if duration_ms > ttl_ms / 3]
+        ends = self._outage_ends(ttl_ms)
         return MonoMs(ends[-1] + expiry_wait_ms(ttl_ms, drift_ppm) if ends else 0)
 
     def opened(

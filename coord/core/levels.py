@@ -53,6 +53,8 @@ LOCK_OPTIONS_LEVEL = 10
 """A lock can create a temporary group and have a minimum hold."""
 FORCED_RESTART_LEVEL = 11
 """A restart can accept the loss of what the successor lacks."""
+DOWNTIME_LEVEL = 12
+"""Renewals have a time, and transitions account for outages of the nodes."""
 COPY_LEVEL = 12
 """Receipts tell a copy of the cluster at other addresses from a rollback."""
 

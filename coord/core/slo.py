@@ -38,6 +38,8 @@ class DelayStats:
     p90_ms: int = 0
     p99_ms: int = 0
     worst_ms: int = 0
+    unknown: int = 0
+    """Further failovers, whose duration is unknown."""
 
 
 def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayStats:
@@ -48,9 +50,11 @@ def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayS
         for one in history
         if is_failover(one) and successor_state(one) != SuccessorState.STARTING
     ]
+    unknown = sum(one.partial for one in ended)
+    ended = [one for one in ended if not one.partial]
     delays_ms = sorted(transition.delay_ms for transition in ended)
     if not delays_ms:
-        return DelayStats()
+        return DelayStats(unknown=unknown)
     return DelayStats(
         failovers=len(delays_ms),
         within_objective=sum(one.delay_ms <= objective_ms and not one.unserved_ms for one in ended),
@@ -58,6 +62,7 @@ def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayS
         p90_ms=int(percentile(delays_ms, 90)),
         p99_ms=int(percentile(delays_ms, 99)),
         worst_ms=delays_ms[-1],
+        unknown=unknown,
     )
 
 

@@ -123,6 +123,16 @@ class Slot:
     """Why the owner expects to lose this term, for the transition."""
     min_hold_ms: int = field_since(levels.LOCK_OPTIONS_LEVEL, 0)
     """That of the lock that got this term, until it has passed."""
+    vacant_recorded: Cause = field_since(levels.DOWNTIME_LEVEL, Cause.NONE)
+    """The cause of the transition that vacated it. Rules read only `vacant_cause`."""
+    vacant_partial: bool = field_since(levels.DOWNTIME_LEVEL, False)
+    """That transition was `partial`."""
+
+    @property
+    def loss_cause(self) -> Cause:
+        """Why the slot is vacant, for display."""
+        is_restored = self.vacant_cause == Cause.RESTORED
+        return Cause.RESTORED if is_restored else self.vacant_recorded or self.vacant_cause
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -290,6 +300,11 @@ class Transition:
     """How many of the slots that it granted are still starting."""
     unserved_ms: int = field_since(levels.SERVING_LEVEL, 0)
     """Not 0: a new owner lost its slot after this long, without having served."""
+    partial: bool = field_since(levels.DOWNTIME_LEVEL, False)
+    """The time without a primary is unknown, and `delay_ms` is only a lower bound."""
+    exempt: bool = field_since(levels.DOWNTIME_LEVEL, False)
+    """Despite its cause it does not count towards `max_failovers`: the owner released the slot,
+    was asked to, or came back."""
 
     @property
     def delay_ms(self) -> int:
@@ -458,6 +473,7 @@ MOVES_RECORDED = 64
 HISTORY_PER_GROUP = 200
 DRILL = "drill"
 """The `action` of a `Note` that records a drill."""
+DRILL_STARTED = "start drill"
 DRILLS_KEPT = 100
 """Per group: two years of weekly drills."""
 REQUESTS_KEPT = 10_000

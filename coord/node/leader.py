@@ -52,6 +52,7 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.levels import (
+    DOWNTIME_LEVEL,
     FEATURE_LEVEL,
     IDENTITY_LEVEL,
     RECEIPT_LEVEL,
@@ -66,6 +67,7 @@ from coord.core.planning.view import Succession, View
 from coord.core.progress import OwnerProgress
 from coord.core.receipts import find_missing
 from coord.core.records import replace
+from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Settings, Slot, State
 from coord.engine.interface import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
@@ -149,6 +151,7 @@ class Leader:
         """The last two are random values, which this node proposes if the cluster has none."""
         self.phase = LeaderPhase.FOLLOWING
         self.planner = Planner()
+        self.renewals = RenewalTimes()
         self.reports: dict[Handle, Report] = {}
         self.busy = False
         """Whether this node, or most nodes, can hardly keep up with the members."""
@@ -522,6 +525,8 @@ class Leader:
         return View(
             state=state,
             leases=self._leases,
+            renewals=self.renewals,
+            started_ms=self.planner.started_ms,
             reports=self.reports,
             succession=self._succession,
             probes=self._probes,
@@ -622,7 +627,8 @@ class Leader:
         self._batch.urgency.on_sent(now_ms)
         self._renewed_ms = now_ms
         renew = replace(self._batch.command(), progress=self._progress.take(state, self.reports))
-        for part in _split_renewal(renew):
+        at_ms = self._clock.now_ms() if state.feature_level >= DOWNTIME_LEVEL else WallMs(0)
+        for part in _split_renewal(renew, at_ms):
             if not self._propose(part):
                 return
 
@@ -731,7 +737,7 @@ def _starting_at(command: SetPause, now_ms: WallMs) -> SetPause:
     return replace(command, at_ms=now_ms, until_ms=WallMs(until_ms))
 
 
-def _split_renewal(rest: Renew) -> Iterator[Renew]:
+def _split_renewal(rest: Renew, at_ms: WallMs) -> Iterator[Renew]:
     """Splits a batch into entries of bounded size. No sequence number goes ahead of a `taken`."""
     while rest.handles or rest.taken or rest.serving or rest.progress:
         count = RENEW_MAX if len(rest.taken) <= TAKEN_PER_ENTRY else 0
@@ -741,6 +747,7 @@ def _split_renewal(rest: Renew) -> Iterator[Renew]:
             taken=rest.taken[:TAKEN_PER_ENTRY],
             serving=rest.serving[:SERVING_PER_ENTRY],
             progress=rest.progress,
+            at_ms=at_ms,
         )
         rest = Renew(
             handles=rest.handles[count:],

@@ -19,6 +19,7 @@ from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Ter
 from coord.core.leases import LeaseClock
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
+from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Outcome, Settings, State
 from coord.engine.interface import COMMIT_WAIT_SHARE, Engine, Entry, Ready, StateSnapshot
 from coord.engine.settings import LOW_SPACE_SHARE
@@ -173,6 +174,7 @@ class Replica:
         }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()
+        self.leader.renewals = RenewalTimes()
         for handle, session in self.state.sessions.items():
             index, _ = self.state.renewed[handle]
             self.leases.opened(handle, index, now_ms, session.ttl_ms, session.drift_ppm)
@@ -486,6 +488,7 @@ class Replica:
             check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
         self._track_events(events, appended_ms)
+        self.leader.renewals.applied(self.state, command, events)
         self.leader.observe(self.state, events, self._now_ms())
         return events
 

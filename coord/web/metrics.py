@@ -136,7 +136,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         ("group",),
     ),
     "coord_objective_seconds": ("Configured objective for the failover time.", ("group",)),
-    "coord_last_failover_seconds": ("Duration of the last unplanned failover.", ("group",)),
+    "coord_last_failover_seconds": (
+        "Duration of the last unplanned failover; NaN if it is unknown.",
+        ("group",),
+    ),
     "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
     "coord_vacancies_total": ("Times that a primary failed and no member took over.", ("group",)),
     # Groups in failsafe mode.
@@ -398,7 +401,7 @@ class Metrics:
             self._observe_failover(transition)
 
     def _observe_failover(self, transition: Transition) -> None:
-        if transition.cause == Cause.VACANT:
+        if transition.cause == Cause.VACANT or transition.partial:
             return
         cause = transition.cause.name.lower()
         self._histograms[FAILOVER].labels(cause).observe(transition.delay_ms / 1000)
@@ -509,7 +512,8 @@ def _sample_group(
         yield from _sample_failsafe(state, group, described)
     newest = last_failover(state.history.get(group.name, ()))
     if newest is not None and not group.lock:
-        yield "coord_last_failover_seconds", labels, newest.delay_ms / 1000
+        seconds = float("nan") if newest.partial else newest.delay_ms / 1000
+        yield "coord_last_failover_seconds", labels, seconds
     owning = [s for _, s in live if s.handle in owners]
     if owning:
         yield "coord_lease_seconds", labels, min(s.ttl_ms for s in owning) / 1000

@@ -230,7 +230,7 @@ def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any
         fields["owner_address"] = owner.address
         fields["granted_at"] = _timestamp_fields(slot.granted_at_ms)
     elif slot.term:
-        fields["vacant_because"] = slot.vacant_cause.name.lower()
+        fields["vacant_because"] = slot.loss_cause.name.lower()
         fields["vacant_since"] = _timestamp_fields(slot.vacant_since_ms)
     if slot.release is not None and not slot.release.preparing:  # Routers drain when they see this.
         fields["moving_to"] = slot.release.to or "*"
@@ -354,6 +354,7 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
         decide=duration_to_proto(transition.decide_ms),
         acknowledged=duration_to_proto(acknowledged_ms) if acknowledged_ms else None,
         total=duration_to_proto(transition.delay_ms),
+        total_unknown=transition.partial,
         evidence=transition.evidence,
         actor=transition.actor,
         verdicts=[verdict_to_proto(verdict) for verdict in transition.verdicts],

@@ -19,6 +19,15 @@ def test_transition_without_successor_has_no_term_or_pending_ack(coordctl, node)
     assert "not yet" not in output
 
 
+def test_an_unknown_duration_is_marked_and_in_no_percentile(coordctl, node) -> None:
+    moves = [types_pb2.Move(old_owner="a", new_owner="b")]
+    move = types_pb2.Transition(cause="expired", moves=moves, total_unknown=True)
+    node.responses["ListTransitions"] = admin_pb2.ListTransitionsResponse(transitions=[move])
+    output = coordctl("history", "payments").stdout
+    assert output.splitlines()[1].endswith("unknown")
+    assert output.endswith("\n\n1 change of unknown duration\n")
+
+
 @pytest.mark.parametrize("state", ["starting", "served", ""])
 def test_only_a_starting_successor_is_said_not_to_serve(coordctl, node, state) -> None:
     moves = [types_pb2.Move(old_owner="a", new_owner="b")]

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from math import isnan
 from typing import Any
 
 import pytest
@@ -74,6 +75,19 @@ async def test_replayed_entries_are_not_counted(serving: Any) -> None:
             port.node.emit(Moved(failover(index=index)))
         port.node.emit(Moved(failover(index=1001)))
         assert (await scrape(port))["coord_transitions_total", "expired", "payments"] == 1
+
+
+async def test_a_failover_of_unknown_duration_is_counted_but_not_timed(serving: Any) -> None:
+    unknown = replace(failover(), partial=True)
+    async with serving() as port:
+        port.node.add_group("payments", "a", "b", owner="a")
+        port.node.emit()
+        port.node.emit(Moved(unknown))
+        port.node.state.history[GroupName("payments")] = (unknown,)
+        samples = await scrape(port)
+        assert samples["coord_transitions_total", "expired", "payments"] == 1
+        assert samples["coord_failover_seconds_count", "expired"] == 0
+        assert isnan(samples["coord_last_failover_seconds", "payments"])
 
 
 @pytest.mark.parametrize("cause", sorted(OUTAGES))

@@ -614,7 +614,7 @@ class Move(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old_owner: _Optional[str] = ..., new_owner: _Optional[str] = ...) -> None: ...
 
 class Transition(_message.Message):
-    __slots__ = ("index", "group", "at", "cause", "moves", "move_count", "detect", "decide", "acknowledged", "total", "evidence", "actor", "verdicts", "successor_state")
+    __slots__ = ("index", "group", "at", "cause", "moves", "move_count", "detect", "decide", "acknowledged", "total", "evidence", "actor", "verdicts", "successor_state", "total_unknown")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
@@ -629,6 +629,7 @@ class Transition(_message.Message):
     ACTOR_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
     SUCCESSOR_STATE_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     index: int
     group: str
     at: _timestamp_pb2.Timestamp
@@ -643,7 +644,8 @@ class Transition(_message.Message):
     actor: str
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
     successor_state: str
-    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., successor_state: _Optional[str] = ...) -> None: ...
+    total_unknown: bool
+    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., successor_state: _Optional[str] = ..., total_unknown: bool = ...) -> None: ...
 
 class Node(_message.Message):
     __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index", "certificates_expire", "certificate_problem", "waiting_for", "clock_offset", "disk_warnings", "observer")

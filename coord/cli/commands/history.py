@@ -124,13 +124,15 @@ def _format_restarts(restarts: Sequence[types_pb2.Restart]) -> Iterator[str]:
 def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]:
     starting = transition.successor_state == SuccessorState.STARTING
     total = "-" if starting else _format_exact_ms(transition.total)
+    if transition.total_unknown:
+        total = "unknown"
     late = transition.cause in OUTAGE_NAMES and 0 < objective_ms < milliseconds(transition.total)
     return [
         format_time(transition.at),
         transition.group,
         format_movement(transition),
         Cell(transition.cause, WARN if transition.cause in OUTAGE_NAMES else ""),
-        _format_exact_ms(transition.detect),
+        "unknown" if transition.total_unknown else _format_exact_ms(transition.detect),
         _format_exact_ms(transition.decide),
         _format_ack(transition),
         Cell(total, BAD if late else "", bold=True),
@@ -168,6 +170,8 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         and transition.successor_state != SuccessorState.STARTING
         and transition.cause != "vacant"
     ]
+    unknown = sum(transition.total_unknown for transition in completed)
+    completed = [transition for transition in completed if not transition.total_unknown]
     outages = [transition for transition in completed if transition.cause in OUTAGE_NAMES]
     planned = [transition for transition in completed if transition.cause not in OUTAGE_NAMES]
     for some, kind in ((outages, "failover"), (planned, "planned change")):
@@ -184,3 +188,5 @@ def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -
         )
         summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
         yield colorize(summary, GOOD if met == len(outages) else BAD)
+    if unknown:
+        yield colorize(f"{pluralize(unknown, 'change')} of unknown duration", WARN)

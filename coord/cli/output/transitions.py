@@ -37,13 +37,14 @@ def format_delay(transition: Transition) -> str:
     text = (
         f"detect {format_duration(transition.detect)}, decide {format_duration(transition.decide)}"
     )
+    total = f"{'at least ' if transition.total_unknown else ''}{format_duration(transition.total)}"
     if transition.successor_state == SuccessorState.NEVER_SERVED:
-        return f"{format_duration(transition.total)} ({text}), and the new owner never served"
+        return f"{total} ({text}), and the new owner never served"
     if transition.successor_state == SuccessorState.STARTING:
         return f"{text}, the new owner does not serve yet"
     if transition.HasField("acknowledged"):
         text += f", acknowledged {format_duration(transition.acknowledged)}"
-    return f"{format_duration(transition.total)} ({text})"
+    return f"{total} ({text})"
 
 
 def format_candidates(

@@ -31,7 +31,7 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.levels import GRANT_RULES_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
+from coord.core.levels import DOWNTIME_LEVEL, GRANT_RULES_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
 from coord.core.records import replace
 from coord.core.state import (
     DEPARTED_KEPT,
@@ -103,6 +103,8 @@ class Transaction:
         if old.starting:
             self._unserved.setdefault(group, {})[slot] = cause
         keep_request = self.state.feature_level >= GRANT_RULES_LEVEL
+        reason = self.reasons.get(group) or Reasoning(group=group, cause=Cause.NONE)
+        whole = self.state.feature_level >= DOWNTIME_LEVEL and not self.state.groups[group].lock
         self.put_slot(
             group,
             slot,
@@ -111,7 +113,9 @@ class Transaction:
                 owner=NO_SESSION,
                 vacant_since_ms=self.at_ms,
                 vacant_cause=cause,
-                vacant_detect_ms=self.reasons[group].detect_ms if group in self.reasons else 0,
+                vacant_detect_ms=reason.detect_ms + (reason.decide_ms if whole else 0),
+                vacant_recorded=reason.cause if whole else Cause.NONE,
+                vacant_partial=reason.partial,
                 release=None,
                 vacant_request=old.release if keep_request else None,
                 starting=LogIndex(0),
@@ -366,7 +370,7 @@ class Transaction:
         moves = [
             move
             for slot, old in before.items()
-            if _is_move(old, slots[slot])
+            if (_is_move(old, slots[slot]) or self._ends_downtime(group, old, slots[slot]))
             and (move := self._recorded_move(group, slot, old, slots[slot]))
         ]
         if not moves:
@@ -374,6 +378,8 @@ class Transaction:
         reason = self.reasons.get(group) or Reasoning(
             group=group, cause=self._causes.get(group, Cause.VACANT)
         )
+        if group not in self.reasons and self.state.feature_level >= DOWNTIME_LEVEL:
+            reason = replace(reason, partial=reason.cause == Cause.RESTORED)
         evidence = reason.evidence
         for move in moves:
             if report := before[move.slot].loss_report:
@@ -394,11 +400,23 @@ class Transaction:
             evidence=evidence,
             actor=reason.actor,
             verdicts=reason.verdicts,
+            partial=reason.partial,
+            exempt=reason.exempt,
             starting=sum(slots[move.slot].starting == self.index for move in moves),
         )
         past = self.state.history.get(group, ())
         self.state.history[group] = history.append_transition(past, transition)
         self.events.append(Moved(transition))
+
+    def _ends_downtime(self, group: GroupName, old: Slot, new: Slot) -> bool:
+        """Whether an owner gets its slot again, after a time without service that no earlier
+        transition covers."""
+        reason = self.reasons.get(group)
+        if reason is None or self.state.feature_level < DOWNTIME_LEVEL:
+            return False
+        return (
+            old.term != new.term and not old.starting and (reason.partial or reason.detect_ms > 0)
+        )
 
     def _recorded_move(
         self, group: GroupName, slot: SlotIndex, old: Slot, new: Slot

@@ -416,6 +416,7 @@ def recent_failovers(state: State, group: Group, age_ms: Callable[[WallMs], int]
         1
         for transition in state.history.get(group.name, ())
         if transition.cause in FAILOVERS
+        and not transition.exempt
         and age_ms(transition.at_ms) < group.spec.flap_window_ms
         and any(move.new not in ("", move.old) for move in transition.moves)
     )

@@ -357,11 +357,14 @@ def _describe_objective(view: View, group: Group) -> str:
     """How many failovers met the group's objective."""
     objective_ms = group.spec.objective_ms
     stats = summarize_delays(view.state.history.get(group.name, ()), objective_ms)
-    if not objective_ms or not stats.failovers:
+    if not objective_ms:
         return ""
+    unknown = f" Failovers of unknown duration: {stats.unknown}." if stats.unknown else ""
+    if not stats.failovers:
+        return unknown and f"Objective {objective_ms} ms.{unknown}"
     return (
         f"Objective {objective_ms} ms: met by {stats.within_objective} of {stats.failovers} "
-        f"failovers (median {stats.median_ms} ms, p99 {stats.p99_ms} ms)."
+        f"failovers (median {stats.median_ms} ms, p99 {stats.p99_ms} ms).{unknown}"
     )
 
 
@@ -391,13 +394,13 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
     if slot.term == 0:
         return f"{label}: no member has been primary yet."
     if is_waiting(view.state, group):
-        cause = slot.vacant_cause.name.lower()
+        cause = slot.loss_cause.name.lower()
         return f"{label}: no member has been granted the slot since {slot.last_member} ({cause})."
     blocker = choose(view, group, {SlotIndex(index): slot.vacant_cause}).waiting
     if not blocker and must_hold(group, slot.vacant_cause):
         blocker = f"waiting for the group's hold of {group.spec.hold_ms} ms"
     blocker = blocker or "a successor is being promoted"
-    cause = slot.vacant_cause.name.lower()
+    cause = slot.loss_cause.name.lower()
     return f"{label}: no primary since {slot.last_member} ({cause}): {blocker}."
 
 

@@ -41,7 +41,7 @@ from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.levels import IDENTITY_LEVEL
-from coord.core.planning import moves, not_serving, routers
+from coord.core.planning import downtime, moves, not_serving, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
     Choice,
@@ -164,6 +164,7 @@ class Planner:
         self._drain_queue = DrainQueue()
         self._min_holds = MinHoldTimers()
         self.router_reports = RouterReports()
+        self.started_ms = MonoMs(0)
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._postponed: set[Handle] = set()
         """Expired owners without a successor, which wait until `_expire_from_ms`."""
@@ -184,6 +185,7 @@ class Planner:
         former_since_ms = self.former_since_ms
         self.__init__()  # type: ignore[misc]
         self.former_since_ms = former_since_ms
+        self.started_ms = view.leases.now_ms
         self._min_holds = MinHoldTimers(view.state.last_term)
         for name in list(former_since_ms):
             self.follow_wait(view.state, name, view.leases.now_ms)
@@ -427,22 +429,21 @@ class Planner:
                 reason = not_serving.describe_release(view, group.slots[first])
             # The outage began when the old owner should have served, and did not.
             unserved_ms = not_serving.unserved_ms(view, group.slots[first]) * (cause in OUTAGES)
-            reasons.append(
-                Reasoning(
-                    group=name,
-                    cause=cause,
-                    detect_ms=max(detect_ms, unserved_ms - waited_ms),
-                    decide_ms=waited_ms,
-                    evidence=_evidence(
-                        cause,
-                        _describe_silence(view, ended, detect_ms),
-                        choice,
-                        reason,
-                    ),
-                    actor=released.actor if released else "",
-                    verdicts=choice.verdicts[:VERDICTS_RECORDED],
-                )
+            seen = Reasoning(
+                group=name,
+                cause=cause,
+                detect_ms=max(detect_ms, unserved_ms - waited_ms),
+                decide_ms=waited_ms,
+                evidence=_evidence(
+                    cause,
+                    _describe_silence(view, ended, detect_ms),
+                    choice,
+                    reason,
+                ),
+                actor=released.actor if released else "",
+                verdicts=choice.verdicts[:VERDICTS_RECORDED],
             )
+            reasons.append(downtime.of_loss(view, group, group.slots[first], causes[first], seen))
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
 
     def _choose(
@@ -592,6 +593,7 @@ class Planner:
             actor=actor,
             verdicts=choice.verdicts[:VERDICTS_RECORDED],
         )
+        reason = downtime.of_vacancy(view, group, first, reason)
         command = Transfer(grants=choice.grants, reasons=(reason,), at_ms=view.wall_ms)
         return [Decision(command, f"{group.name}: {_describe_grants(view, command)}")]
 
@@ -599,7 +601,7 @@ class Planner:
 def _describe_silence(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
     """The evidence for an expiry, including any probe results for the owners."""
     probes = {view.probes[owner].detail: None for owner in owners if owner in view.probes}
-    return "; ".join([f"no heartbeat for {detect_ms} ms", *list(probes)[:4]])
+    return "; ".join([downtime.describe(detect_ms), *list(probes)[:4]])
 
 
 def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:

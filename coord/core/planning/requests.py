@@ -10,6 +10,7 @@ from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoni
 from coord.core.fsm.transfers import count_slots, may_lack_data, why_ineligible_by_state
 from coord.core.ids import GroupName, MemberId, MonoMs, SlotIndex
 from coord.core.levels import LINEAGE_LEVEL
+from coord.core.planning import downtime, not_serving
 from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
 from coord.core.planning.catch_up import lacking, why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
@@ -249,10 +250,15 @@ def failover(
     reasoning = Reasoning(
         group=name,
         cause=Cause.ASSERTED if owner else Cause.MANUAL,
+        detect_ms=not_serving.unserved_ms(view, current),
         evidence=reason
         or ("an operator asserted that the owner is dead" if owner else "manual failover"),
         actor=actor,
     )
+    if owner is None:
+        reasoning = downtime.of_vacancy(view, group, current, reasoning)
+    else:
+        reasoning = downtime.of_loss(view, group, current, Cause.ASSERTED, reasoning)
     return Transfer(
         request_id=request_id,
         endings=endings,

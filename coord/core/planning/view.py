@@ -8,6 +8,7 @@ from coord.core.cluster_time import WITHOUT_STEPS, Timeline
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
+from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Member, Session, State
 
 
@@ -25,6 +26,9 @@ class View:
 
     state: State
     leases: LeaseClock
+    renewals: RenewalTimes | None = None
+    started_ms: MonoMs = MonoMs(0)
+    """When this leader began to plan, or last recovered from a rollback."""
     reports: Mapping[Handle, Report] = field(default_factory=dict)
     succession: Callable[[Handle], Succession] = lambda _: Succession()
     probes: Mapping[Handle, Probe] = field(default_factory=dict)

@@ -14,7 +14,17 @@ from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
 from coord.core.serving import owner_serves, slot_state, state_detail
-from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
+from coord.core.state import (
+    DRILL,
+    DRILL_STARTED,
+    Audit,
+    Cause,
+    Group,
+    Member,
+    Session,
+    State,
+    Transition,
+)
 from coord.errors import (
     Conflict,
     CoordError,
@@ -161,7 +171,7 @@ class Drills:
             Note(
                 request_id=request_id,
                 actor=actor,
-                action="start drill",
+                action=DRILL_STARTED,
                 target=group.name,
                 outcome=f"{kind} of {primary.member}",
                 at_ms=self._coordinator.cluster_clock.now_ms(),

@@ -231,7 +231,8 @@ def _objective_warnings(state: State, group: Group) -> Warnings:
         summary = "the last failover missed the objective"
         yield GroupCode.OBJECTIVE_MISSED(summary, ": its successor never served")
     elif last.delay_ms > limit_ms:
-        summary = f"the last failover took {last.delay_ms} ms, above the objective of {limit_ms} ms"
+        took = f"{'at least ' if last.partial else ''}{last.delay_ms} ms"
+        summary = f"the last failover took {took}, above the objective of {limit_ms} ms"
         yield GroupCode.OBJECTIVE_MISSED(summary)
 
 

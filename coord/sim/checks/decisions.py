@@ -74,6 +74,7 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
         item
         for item in view.state.history.get(group.name, ())
         if item.cause in FAILURES
+        and not item.exempt
         and view.age_ms(item.at_ms) < spec.flap_window_ms
         and any(move.new and move.new != move.old for move in item.moves)
     ]

@@ -169,18 +169,20 @@ class Serving(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., not_serving: _Optional[str] = ..., reports_serving: bool = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class Renew(_message.Message):
-    __slots__ = ("handles", "sequences", "taken", "progress", "serving")
+    __slots__ = ("handles", "sequences", "taken", "progress", "serving", "at_ms")
     HANDLES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     SERVING_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
     handles: _containers.RepeatedScalarFieldContainer[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
     taken: _containers.RepeatedCompositeFieldContainer[Taken]
     progress: _containers.RepeatedCompositeFieldContainer[Progress]
     serving: _containers.RepeatedCompositeFieldContainer[Serving]
-    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ..., serving: _Optional[_Iterable[_Union[Serving, _Mapping]]] = ...) -> None: ...
+    at_ms: int
+    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ..., serving: _Optional[_Iterable[_Union[Serving, _Mapping]]] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class Ending(_message.Message):
     __slots__ = ("handle", "cause", "renewed_index")
@@ -221,7 +223,7 @@ class Grant(_message.Message):
     def __init__(self, group: _Optional[str] = ..., slot: _Optional[int] = ..., judged_term: _Optional[int] = ..., judged_owner: _Optional[int] = ..., to: _Optional[int] = ..., forced: bool = ..., former_stopped: bool = ...) -> None: ...
 
 class Reasoning(_message.Message):
-    __slots__ = ("group", "cause", "detect_ms", "decide_ms", "evidence", "actor", "verdicts")
+    __slots__ = ("group", "cause", "detect_ms", "decide_ms", "evidence", "actor", "verdicts", "partial", "exempt")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     DETECT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -229,6 +231,8 @@ class Reasoning(_message.Message):
     EVIDENCE_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    EXEMPT_FIELD_NUMBER: _ClassVar[int]
     group: str
     cause: int
     detect_ms: int
@@ -236,7 +240,9 @@ class Reasoning(_message.Message):
     evidence: str
     actor: str
     verdicts: _containers.RepeatedCompositeFieldContainer[_record_pb2.Verdict]
-    def __init__(self, group: _Optional[str] = ..., cause: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[_record_pb2.Verdict, _Mapping]]] = ...) -> None: ...
+    partial: bool
+    exempt: bool
+    def __init__(self, group: _Optional[str] = ..., cause: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[_record_pb2.Verdict, _Mapping]]] = ..., partial: bool = ..., exempt: bool = ...) -> None: ...
 
 class Transfer(_message.Message):
     __slots__ = ("request_id", "endings", "releases", "grants", "reasons", "at_ms")

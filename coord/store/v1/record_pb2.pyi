@@ -92,7 +92,7 @@ class ReleaseRequest(_message.Message):
     def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ..., routers: _Optional[_Iterable[str]] = ..., preparing: bool = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving", "loss_report", "min_hold_ms")
+    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced", "starting", "not_serving", "loss_report", "min_hold_ms", "vacant_recorded", "vacant_partial")
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     LAST_MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -107,6 +107,8 @@ class Slot(_message.Message):
     NOT_SERVING_FIELD_NUMBER: _ClassVar[int]
     LOSS_REPORT_FIELD_NUMBER: _ClassVar[int]
     MIN_HOLD_MS_FIELD_NUMBER: _ClassVar[int]
+    VACANT_RECORDED_FIELD_NUMBER: _ClassVar[int]
+    VACANT_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     term: int
     owner: int
     last_member: str
@@ -121,7 +123,9 @@ class Slot(_message.Message):
     not_serving: bool
     loss_report: str
     min_hold_ms: int
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ..., loss_report: _Optional[str] = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
+    vacant_recorded: int
+    vacant_partial: bool
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ..., starting: _Optional[int] = ..., not_serving: bool = ..., loss_report: _Optional[str] = ..., min_hold_ms: _Optional[int] = ..., vacant_recorded: _Optional[int] = ..., vacant_partial: bool = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -302,7 +306,7 @@ class Move(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ..., old: _Optional[str] = ..., new: _Optional[str] = ..., lock_session: _Optional[bytes] = ...) -> None: ...
 
 class Transition(_message.Message):
-    __slots__ = ("index", "group", "at_ms", "cause", "moves", "move_count", "detect_ms", "decide_ms", "acknowledged_ms", "evidence", "actor", "verdicts", "starting", "unserved_ms")
+    __slots__ = ("index", "group", "at_ms", "cause", "moves", "move_count", "detect_ms", "decide_ms", "acknowledged_ms", "evidence", "actor", "verdicts", "starting", "unserved_ms", "partial", "exempt")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -317,6 +321,8 @@ class Transition(_message.Message):
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
     STARTING_FIELD_NUMBER: _ClassVar[int]
     UNSERVED_MS_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    EXEMPT_FIELD_NUMBER: _ClassVar[int]
     index: int
     group: str
     at_ms: int
@@ -331,7 +337,9 @@ class Transition(_message.Message):
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
     starting: int
     unserved_ms: int
-    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., starting: _Optional[int] = ..., unserved_ms: _Optional[int] = ...) -> None: ...
+    partial: bool
+    exempt: bool
+    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., starting: _Optional[int] = ..., unserved_ms: _Optional[int] = ..., partial: bool = ..., exempt: bool = ...) -> None: ...
 
 class Group(_message.Message):
     __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe", "routers", "slowest_start_ms", "lock", "temporary", "creator", "restarts")

@@ -93,7 +93,8 @@ function describeTransition(response) {
   const [move] = response.transition?.moves ?? [];
   if (!move) return "Done.";
   const duration = formatDuration(ms(response.transition.total));
-  return `${move.new_owner} is primary, term ${move.term}. It took ${duration}.`;
+  const bound = response.transition.total_unknown ? "at least " : "";
+  return `${move.new_owner} is primary, term ${move.term}. It took ${bound}${duration}.`;
 }
 
 function switchOver(group, successor, to) {

@@ -85,9 +85,9 @@ const isFailover = (transition) =>
   isUnplanned(transition) && transition.moves.some((move) => move.new_owner);
 
 // The time of a transition, which ends only when the new owner serves.
-export const timeOf = ({ successor_state, total }) =>
+export const timeOf = ({ successor_state, total, total_unknown }) =>
   ({ starting: "not serving yet", never_served: "never served" })[successor_state] ??
-  formatDuration(ms(total));
+  (total_unknown ? "an unknown time" : formatDuration(ms(total)));
 
 // The latest failover of one group or, without an argument, of all.
 export const lastFailover = (group) =>

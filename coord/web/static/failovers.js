@@ -91,14 +91,15 @@ function columns(all) {
     return svg("g.column", title, phases);
   };
   const longest = Math.max(0, ...visible.map((transition) => ms(transition.total)));
+  const bound = visible.some((transition) => transition.total_unknown) ? "at least " : "";
   const count = plural(visible.length, "failover");
-  const label = `${count} since ${begin}, the longest ${formatDuration(longest)}`;
+  const label = `${count} since ${begin}, the longest ${bound}${formatDuration(longest)}`;
   return html(
     "figure",
     html(
       "figcaption.dim",
       { "aria-hidden": "true" },
-      html("span", `longest ${formatDuration(longest)}`),
+      html("span", `longest ${bound}${formatDuration(longest)}`),
     ),
     svg(
       "svg",
