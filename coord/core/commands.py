@@ -356,6 +356,18 @@ class CheckReceipt:
 
     receipt: bytes
     at_ms: WallMs = WallMs(0)
+    client: str = field_since(levels.COPY_LEVEL, "")
+
+
+@command_since(levels.COPY_LEVEL)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetAddresses:
+    """Replaces `State.addresses`, and begins a new site if all of `running` are new."""
+
+    running: tuple[str, ...]
+    """As a majority of the nodes have reported them. The leader's is first."""
+    configured: tuple[str, ...] = ()
+    """Those of the other nodes, from the leader's file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -550,5 +562,6 @@ Command: TypeAlias = (
     | ReportLoss
     | AdvanceRestart
     | CheckReceipt
+    | SetAddresses
     | EndMinHold
 )

@@ -6,6 +6,11 @@ in the replicated state, so no client can make one up.
 
 A rolled-back cluster may pass the receipt's term and log index before that client returns. The
 state therefore has a *mark* for each recent change: its index, and a hash of the history up to it.
+
+A test copy of the nodes' disks has the same key, so a receipt also names the *site* that issued it.
+A new site begins when no running node has its recorded address, and is named after the leader's new
+one. Nodes that move or are replaced one at a time stay at their site. The first site has the empty
+name, and its receipts are those of release 0.3.0, so a rollback to that release is noticed too.
 """
 
 import hashlib
@@ -20,10 +25,10 @@ if TYPE_CHECKING:  # Clients import this module too.
 
 KEY_BYTES = 16
 MARKS_KEPT = 4096
-_KEY_ID_BYTES, _SIGNATURE_BYTES = 4, 16
+SITE_ID_BYTES, _SIGNATURE_BYTES = 4, 16
 _MARK = Struct(">Q8s")
 _CONTENT = Struct(">QQ8sQ")
-RECEIPT_BYTES = _KEY_ID_BYTES + _CONTENT.size + _SIGNATURE_BYTES
+RECEIPT_BYTES = SITE_ID_BYTES + _CONTENT.size + _SIGNATURE_BYTES
 
 
 class Receipt(NamedTuple):
@@ -48,16 +53,16 @@ def issue(state: "State") -> bytes:
         return b""
     index, history = _MARK.unpack(state.marks[-_MARK.size :])
     content = _CONTENT.pack(state.last_term, index, history, state.settings.lease_max_ms)
-    return _sign(state, content)
+    return _sign(state, _site_id(state, state.sites[-1] if state.sites else ""), content)
 
 
 def find_missing(state: "State", raw: bytes) -> Receipt | None:
-    """The receipt's content, if this cluster issued it for a change that `state` lacks. That proves
-    a rollback only if `state` has all that is committed."""
-    content = raw[_KEY_ID_BYTES:-_SIGNATURE_BYTES]
+    """The receipt's content, if this cluster or a copy issued it for a change that `state` lacks.
+    That proves a rollback only if `state` has all that is committed, and `is_from_own_site`."""
+    content = raw[SITE_ID_BYTES:-_SIGNATURE_BYTES]
     if len(raw) != RECEIPT_BYTES or not state.marks:
         return None
-    if not hmac.compare_digest(raw, _sign(state, content)):
+    if not hmac.compare_digest(raw, _sign(state, raw[:SITE_ID_BYTES], content)):
         return None
     receipt = Receipt(*_CONTENT.unpack(content))
     if receipt.term > state.last_term:
@@ -70,15 +75,26 @@ def find_missing(state: "State", raw: bytes) -> Receipt | None:
     return None if found else receipt
 
 
+def is_from_own_site(state: "State", raw: bytes) -> bool:
+    """Earlier sites count, because the nodes may have been rolled back onto new addresses. So do
+    the present addresses, because the move to them may be among the lost changes."""
+    sites = ("", *state.sites, *state.addresses)
+    return any(raw.startswith(_site_id(state, site)) for site in sites)
+
+
 def choose(kept: bytes, received: bytes) -> bytes:
-    """The receipt that a client keeps: the later one, unless the cluster has another key now."""
+    """The receipt that a client keeps: the later one, unless the key or the site differs."""
     if len(received) != RECEIPT_BYTES:
         return kept
-    same_key = kept[:_KEY_ID_BYTES] == received[:_KEY_ID_BYTES]
-    return max(kept, received) if same_key else received
+    same_site = kept[:SITE_ID_BYTES] == received[:SITE_ID_BYTES]
+    return max(kept, received) if same_site else received
 
 
-def _sign(state: "State", content: bytes) -> bytes:
-    key_id = hashlib.blake2b(key=state.receipt_key, digest_size=_KEY_ID_BYTES)
-    signature = hashlib.blake2b(content, key=state.receipt_key, digest_size=_SIGNATURE_BYTES)
-    return key_id.digest() + content + signature.digest()
+def _site_id(state: "State", site: str) -> bytes:
+    return hashlib.blake2b(site.encode(), key=state.receipt_key, digest_size=SITE_ID_BYTES).digest()
+
+
+def _sign(state: "State", site_id: bytes, content: bytes) -> bytes:
+    signed = content if site_id == _site_id(state, "") else site_id + content
+    signature = hashlib.blake2b(signed, key=state.receipt_key, digest_size=_SIGNATURE_BYTES)
+    return site_id + content + signature.digest()

@@ -531,6 +531,10 @@ class State:
     """Signs receipts (see `coord.core.receipts`)."""
     marks: bytes = field_since(levels.RECEIPT_LEVEL, b"")
     """Those of the latest changes, oldest first."""
+    addresses: tuple[str, ...] = field_since(levels.COPY_LEVEL, ())
+    """Where the nodes run: NAME=HOST:PORT, with the advertised address of the API."""
+    sites: tuple[str, ...] = field_since(levels.COPY_LEVEL, ())
+    """The sites after the first, ending with the present one (see `coord.core.receipts`)."""
     rollback: Audit | None = field_since(levels.RECEIPT_LEVEL, None)
     """The record of the rollback of all nodes with which the present epoch began."""
     unshared: dict[GroupName, dict[MemberId, Member]] = field(

@@ -39,6 +39,7 @@ from coord.node.health_log import HealthLog
 from coord.node.interface import Header, MemberFacts, MemberStream
 from coord.node.leader import LeaderPhase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
+from coord.node.receipts import Shown
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.report_position import ReportPosition
 from coord.node.state_check import StateCheck
@@ -309,6 +310,7 @@ class Coordinator:
         message = peer_pb2.Talk(node_report=self.report())
         self._position.add_to_report(message.node_report, asyncio.get_running_loop().time())
         self._add_report(self.name, message.node_report)
+        self._health_log.note_receipts(message.node_report)
         self._health_log.note_disk(message.node_report, asyncio.get_running_loop().time())
         for peer in peers:
             self._send(peer, message)
@@ -347,7 +349,7 @@ class Coordinator:
         is_busy = report.busy_with_members or 2 * sum(busy) > len(busy)
         self._calm_reports = 0 if is_busy else self._calm_reports + 1
         self._replica.leader.busy = self._calm_reports < CALM_REPORTS
-        report.snapshot_problem = self._replica.snapshot_problem
+        self._replica.add_to_report(report)
         report.stopping = self.draining
         report.handover_terms.extend(self._handover_terms)
         report.streams = len(self._waiters.streams)
@@ -449,8 +451,8 @@ class Coordinator:
     def receipt(self) -> bytes:
         return self._replica.receipts.issue(self._replica.state)
 
-    def examine_receipt(self, receipt: bytes) -> None:
-        if self._replica.receipts.examine(self.state, receipt):
+    def examine_receipt(self, shown: Shown) -> None:
+        if self._replica.examine_receipt(shown):
             self._wake.set()
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:

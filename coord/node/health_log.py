@@ -1,9 +1,10 @@
-"""Logs when this node loses or regains its majority, and when its disk has problems."""
+"""Logs when this node loses or regains its majority, and its warnings of disks and receipts."""
 
 import logging
 
 from coord.core.warnings import ClusterCode
 from coord.node.disk_warnings import disk_warnings
+from coord.node.receipts import receipt_warnings
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")
@@ -27,6 +28,7 @@ class HealthLog:
         self._lost_s: float | None = None
         self._loss_logged = False
         self._logged_s: dict[str, float] = {}
+        self._of_receipts: set[str] = set()
 
     def note_majority(self, quorum: bool, now_s: float) -> None:
         if quorum:
@@ -42,6 +44,12 @@ class HealthLog:
             self._loss_logged = True
             what = "lost the majority" if self._had_majority else "has found no majority"
             log.error(f"this node {what} of the nodes: it can neither grant nor renew leases")
+
+    def note_receipts(self, report: peer_pb2.NodeReport) -> None:
+        warnings = {one.message for one in receipt_warnings([report])}
+        for text in warnings - self._of_receipts:
+            log.warning(text)
+        self._of_receipts = warnings
 
     def note_disk(self, report: peer_pb2.NodeReport, now_s: float) -> None:
         warnings = {one.code: one.message for one in disk_warnings(report)}

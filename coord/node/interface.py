@@ -21,6 +21,7 @@ from coord.core.state import Outcome, Session, State
 from coord.engine.interface import EngineStatus, LogTail
 from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
+from coord.node.receipts import Shown
 from coord.store.v1 import peer_pb2
 
 
@@ -186,7 +187,7 @@ class Coordinator(Protocol):
         """
         ...
 
-    def examine_receipt(self, receipt: bytes) -> None:
+    def examine_receipt(self, shown: Shown) -> None:
         """Takes a client's receipt. If that proves a rollback, the cluster recovers from it."""
         ...
 

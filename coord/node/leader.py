@@ -65,7 +65,7 @@ from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import Succession, View
 from coord.core.progress import OwnerProgress
-from coord.core.receipts import find_missing
+from coord.core.receipts import RECEIPT_BYTES, find_missing
 from coord.core.records import replace
 from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Settings, Slot, State
@@ -548,9 +548,11 @@ class Leader:
             return
         # Even before heartbeats, whose acknowledgement would let a member use a repeated term.
         while self._receipts and self.phase is not LeaderPhase.CATCHING_UP:
-            _, receipt = self._receipts.popitem()
+            _, request = self._receipts.popitem()
+            receipt, client = request[:RECEIPT_BYTES], request[RECEIPT_BYTES:].decode()
             if find_missing(state, receipt):
-                self._propose(CheckReceipt(receipt=receipt, at_ms=self._clock.now_ms()))
+                at_ms = self._clock.now_ms()
+                self._propose(CheckReceipt(receipt=receipt, at_ms=at_ms, client=client))
         if self._barriers:
             tokens, self._barriers = tuple(self._barriers), []
             self._propose(Barrier(tokens=tokens))

@@ -9,7 +9,8 @@ from any of the three means that the process must stop.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from math import ceil, inf
 
@@ -32,6 +33,7 @@ from coord.errors import (
 )
 from coord.interfaces import Clock
 from coord.node import receipts
+from coord.node.addresses import NodeAddresses
 from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
@@ -40,7 +42,7 @@ from coord.node.pending import PendingRequests
 from coord.node.request_series import RequestSeries
 from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import decode_command
+from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import decode_state
 
 SNAPSHOT_BYTES = 16 << 20
@@ -108,6 +110,7 @@ class Replica:
         snapshot_every: int = 50_000,
         cluster_uid: str = "",
         receipt_key: bytes = b"",
+        addresses: Mapping[NodeName, str] | None = None,
     ) -> None:
         self.name = name
         self.state = State()
@@ -122,7 +125,8 @@ class Replica:
             cluster_uid,
             receipt_key,
         )
-        self.receipts = receipts.Receipts()
+        self.addresses = NodeAddresses(name, addresses or {}, engine)
+        self.receipts = receipts.Receipts(self.addresses.own, seed=receipt_key)
         self._engine = engine
         self._clock = clock
         self._settings = settings
@@ -192,6 +196,7 @@ class Replica:
         message = envelope.talk
         if message.HasField("node_report"):
             self.leader.peer_levels[peer] = message.node_report.feature_level
+            self.addresses.on_report(peer, message.node_report.api)
             self._engine.observe_report(peer, message.node_report)
             leads = (
                 message.node_report.role == "leader" and self.leader.phase is LeaderPhase.FOLLOWING
@@ -272,6 +277,14 @@ class Replica:
         committed before this call."""
         self._pending.add_barrier(token)
 
+    def examine_receipt(self, shown: receipts.Shown) -> bool:
+        """Returns True if a step should follow now."""
+        return self.receipts.examine(self.state, shown, self._now_ms())
+
+    def add_to_report(self, report: peer_pb2.NodeReport) -> None:
+        report.snapshot_problem = self.snapshot_problem
+        self.receipts.add_to_report(report, self.state, self._now_ms())
+
     def cancel_barrier(self, token: int) -> None:
         self._pending.remove_barriers((token,))
 
@@ -298,6 +311,8 @@ class Replica:
         self._batch_window.close_if_due(now_ms)
         if self._heartbeats.waiting or self._pending or self.receipts.unmatched:
             self._forward(now_ms)
+        if self.leader.phase > LeaderPhase.CATCHING_UP:
+            self._record_addresses(now_ms)  # First, because they decide which receipts count.
         self.leader.propose_due(self.state, now_ms)
         self._engine.limit_backoff(self.leases.shortest_wait_ms())
         ready = self._engine.step(expects_proposal=self._series.continues and bool(self._pending))
@@ -308,6 +323,11 @@ class Replica:
                 self._appended[index] = (raft_term, appended_ms)
         self._peer_messages = peer_messages
         return ready
+
+    def _record_addresses(self, now_ms: int) -> None:
+        if command := self.addresses.due(self.state, now_ms):
+            with suppress(CoordError):  # It will be due again.
+                self._engine.propose(encode_command(command))
 
     def _follow(self, leader: NodeName | None, now_ms: int) -> None:
         if leader != self._leader_name:
@@ -375,6 +395,8 @@ class Replica:
         local = leader == self.name
         if self.receipts.unmatched and (receipt := self.receipts.due(self.state, now_ms)):
             self._forward_request(leader, receipts.REQUEST_ID, receipt)
+        if self.receipts.unmatched and (token := self.receipts.barrier_due(self.state)):
+            self.read_barrier(token)
         if self._heartbeats.waiting and (local or now_ms >= self._heartbeats.due_ms(self.leases)):
             heartbeats = self._heartbeats.take(now_ms)
             if local:
@@ -516,6 +538,7 @@ class Replica:
                         self._series.on_answer(self._now_ms())
                 case Passed(tokens):
                     self._pending.remove_barriers(tokens)
+                    self.receipts.on_barrier(self.state, tokens, self._now_ms())
 
     def _answer_skipped(self, events: list[Event]) -> None:
         """After a snapshot: answers pending requests that were applied in skipped entries."""

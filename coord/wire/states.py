@@ -86,6 +86,7 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
     yield from _encode_records("awaited", Group, state.awaited.values())
     rollback = state.rollback and codec(Audit).to_fields(state.rollback)
     yield _encode_fields(receipt_key=state.receipt_key, marks=state.marks, rollback=rollback)
+    yield _encode_fields(addresses=state.addresses, sites=state.sites)
 
 
 def decode_state(data: bytes) -> State:
@@ -142,6 +143,8 @@ def _state_from_proto(message: record_pb2.State) -> State:
         feature_level=message.feature_level,
         receipt_key=message.receipt_key,
         marks=message.marks,
+        addresses=tuple(message.addresses),
+        sites=tuple(message.sites),
         rollback=codec(Audit).from_proto(message.rollback) if message.rollback.index else None,
         last_handle=message.last_handle,
         groups={record.name: record for record in map(codec(Group).from_proto, message.groups)},

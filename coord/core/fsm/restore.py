@@ -84,6 +84,7 @@ def restore_state(
         raise ValueError(f"the epoch must be {old.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
     new.receipt_key, new.marks, new.rollback = b"", b"", None
+    new.addresses = new.sites = ()
     name = cluster_name or former.cluster_name
     new.settings = replace(
         former,

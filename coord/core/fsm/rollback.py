@@ -7,7 +7,7 @@ the cluster's identity stays. The audit entry cannot be reworded (see `coord.cor
 from dataclasses import replace
 
 from coord.core import receipts
-from coord.core.commands import CheckReceipt
+from coord.core.commands import CheckReceipt, SetAddresses
 from coord.core.fsm import restore
 from coord.core.fsm.old_authority import judge
 from coord.core.fsm.transaction import Transaction
@@ -18,16 +18,26 @@ from coord.core.state import Outcome
 SPARE_EPOCHS = 10_000
 """A wall clock that would leave fewer epochs than this is wrong."""
 TERMS_PER_MS = 1 << 20
+SITES_KEPT = 64
+
+
+def set_addresses(txn: Transaction, command: SetAddresses) -> Outcome:
+    state = txn.state
+    if state.addresses and set(state.addresses).isdisjoint(command.running):
+        state.sites = (*state.sites, *command.running[:1])[-SITES_KEPT:]
+    state.addresses = command.running + command.configured
+    return Outcome()
 
 
 def check_receipt(txn: Transaction, command: CheckReceipt) -> Outcome:
     """The receipt was issued before this entry was proposed, so an intact log has its change."""
     state = txn.state
     lost = receipts.find_missing(state, command.receipt)
-    if lost is None:
+    if lost is None or not receipts.is_from_own_site(state, command.receipt):
         return Outcome()
+    client = f"client {command.client}" if command.client else "a client"
     evidence = (
-        f"a client has seen log index {lost.log_index} and term {lost.term} of a lost history; "
+        f"{client} has seen log index {lost.log_index} and term {lost.term} of a lost history; "
         f"the nodes were at index {txn.index - 1} and term {state.last_term}"
     )
     old = judge(state, replace(state.settings, lease_max_ms=lost.lease_max_ms))

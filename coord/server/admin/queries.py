@@ -26,6 +26,7 @@ from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
 from coord.node.client_certificates import client_certificates
 from coord.node.interface import Coordinator, MemberFacts
+from coord.node.receipts import receipt_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.diagnostics import add_diagnostics
 from coord.server.admin.drills import recorded_drills
@@ -101,6 +102,7 @@ class Queries:
         any_failsafe = any(group.HasField("failsafe") for group in groups)
         reports = (*coordinator.nodes(), *coordinator.waiting_nodes())
         warnings = list(cluster_warnings(nodes, reports, quorum=quorum, any_failsafe=any_failsafe))
+        warnings += receipt_warnings(reports)
         clients = client_certificates(coordinator)
         warnings += certificate_warnings(nodes, clients, coordinator.cluster_clock.now_ms())
         # It explains many other warnings, and may be why there is no leader.

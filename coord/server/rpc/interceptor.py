@@ -28,6 +28,7 @@ from coord.limits.quota import Quota
 from coord.limits.scheduler import LoopShare
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
+from coord.node.receipts import Shown
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (
     CALLER,
@@ -205,7 +206,7 @@ class Interceptor:
             method.quota.take(client)
             _release_when_done(method.quota, client, 1)
             if not method.public and (receipt := receipt_in(context.invocation_metadata() or ())):
-                self._coordinator.examine_receipt(receipt)
+                self._examine_receipt(receipt, context)
             if not confirmed:
                 await self._coordinator.read_barrier(timeout_ms=IDENTITY_WAIT_MS)
                 if not self._check_cluster(context):
@@ -236,6 +237,11 @@ class Interceptor:
         if self._coordinator.draining:
             raise stopping_error(self._coordinator)
         return caller.identity or context.peer()
+
+    def _examine_receipt(self, receipt: bytes, context: Context) -> None:
+        caller, host = CALLER.get(), peer_host(context)
+        client = f"'{caller.identity}' at {host}" if caller.identity else host
+        self._coordinator.examine_receipt(Shown(receipt, client))
 
     def _check_cluster(self, context: Context) -> bool:
         return check_named(context.invocation_metadata() or (), self._coordinator.state.settings)

@@ -122,6 +122,8 @@ class SimNode:
         """The newest cluster configuration that this machine applied. It survives disk loss."""
         self.identity = SimIdentity(name, options.nodes, joins=name not in options.nodes)
         self.settings = options.settings
+        self.address = "production"
+        """Its file gives all nodes this address. Only receipts use it, in runs with a rollback."""
         self.sync_ms = SYNC_MS
         self.snapshot_padding = b""
         """Appended to each snapshot, to make it as large as that of a real cluster."""
@@ -198,6 +200,7 @@ class SimNode:
             settings=options.engine,
             joins=self.identity.join_guard.joins,
         )
+        addresses = dict.fromkeys((self.name, *options.nodes), self.address)
         self.replica = WatchedReplica(
             name=self.name,
             engine=self.engine,
@@ -211,6 +214,7 @@ class SimNode:
             snapshot_every=options.snapshot_every,
             cluster_uid=rng.child(f"uid {self.starts}").token(8).hex(),
             receipt_key=rng.child(f"receipt key {self.starts}").token(KEY_BYTES),
+            addresses=addresses if options.rollback else None,
         )
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
@@ -426,6 +430,7 @@ class SimNode:
         def connect() -> None:
             self.replica.connected(peer)
             self.replica.leader.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
+            self.replica.addresses.on_report(peer, self._network.address_of(peer))
 
         self._handle(connect)
 

@@ -18,6 +18,7 @@ from coord.client.transport.survey import TIMEOUT_S
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
 from coord.node.apply_monitor import CHECK_MS, ISOLATED_CHECKS, LATE_CHECKS
+from coord.node.receipts import Shown
 from coord.sim.cluster.links import LinksOwner, SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
@@ -206,8 +207,7 @@ class SimStream:
             if self._open and self._loop.alive:
                 self._down.send(partial(self._loop.call_soon, self._refused))
         else:
-            replica = self._node.replica
-            replica.receipts.examine(replica.state, self._receipt)
+            self._node.replica.examine_receipt(Shown(self._receipt, self._member.host))
             self._receipt = b""
             handler.handle(request)
             if request.HasField("beats") and not self._checking:

@@ -28,6 +28,8 @@ class NetworkHost(Protocol):
     @property
     def alive(self) -> bool: ...
 
+    address: str
+
     @property
     def running(self) -> bool:
         """Alive and not frozen."""
@@ -114,6 +116,9 @@ class Network:
         """The next message of `deliver_unordered` in this direction is lost."""
         self._arrived_us: dict[tuple[str, str], int] = {}
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
+
+    def address_of(self, node: NodeName) -> str:
+        return self._hosts[node].address
 
     def reachable(self, start: str, end: str) -> bool:
         return (start, end) not in self._blocked

@@ -498,7 +498,7 @@ class Audit(_message.Message):
     def __init__(self, index: _Optional[int] = ..., at_ms: _Optional[int] = ..., actor: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., previous: _Optional[bytes] = ...) -> None: ...
 
 class State(_message.Message):
-    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "closed_places", "history", "audit", "requests", "seeded", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level", "awaited", "receipt_key", "marks", "rollback")
+    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "closed_places", "history", "audit", "requests", "seeded", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level", "awaited", "receipt_key", "marks", "rollback", "addresses", "sites")
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -524,6 +524,8 @@ class State(_message.Message):
     RECEIPT_KEY_FIELD_NUMBER: _ClassVar[int]
     MARKS_FIELD_NUMBER: _ClassVar[int]
     ROLLBACK_FIELD_NUMBER: _ClassVar[int]
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    SITES_FIELD_NUMBER: _ClassVar[int]
     settings: Settings
     applied: int
     digest: bytes
@@ -549,7 +551,9 @@ class State(_message.Message):
     receipt_key: bytes
     marks: bytes
     rollback: Audit
-    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., receipt_key: _Optional[bytes] = ..., marks: _Optional[bytes] = ..., rollback: _Optional[_Union[Audit, _Mapping]] = ...) -> None: ...
+    addresses: _containers.RepeatedScalarFieldContainer[str]
+    sites: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., receipt_key: _Optional[bytes] = ..., marks: _Optional[bytes] = ..., rollback: _Optional[_Union[Audit, _Mapping]] = ..., addresses: _Optional[_Iterable[str]] = ..., sites: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StateLevel(_message.Message):
     __slots__ = ("feature_level",)

@@ -10,7 +10,12 @@ from coord.core.fsm.restore import epoch_at, restore_state
 from coord.core.identity import EPOCH_START_MS
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import UNKNOWN_HEIRS
-from coord.node.receipts import RESEND_MS, UNMATCHED_MAX, Receipts
+from coord.node.receipts import (
+    RESEND_MS,
+    UNMATCHED_MAX,
+    Receipts,
+    Shown,
+)
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.harness import Harness, set_heirs
 
@@ -116,8 +121,8 @@ def test_a_lagging_node_asks_the_leader_and_issues_nothing_until_it_has_caught_u
     node, behind = Receipts(), pair.state.copy()
     older, newer = node.issue(behind), grant(pair, "new")
     assert receipts.choose(newer, older) == receipts.choose(older, newer) == newer
-    assert not node.examine(behind, older)
-    assert node.examine(behind, newer)
+    assert not node.examine(behind, Shown(older, ""), 0)
+    assert node.examine(behind, Shown(newer, ""), 0)
     assert [node.due(behind, at_ms) for at_ms in (0, 1, RESEND_MS)] == [newer, None, newer]
     assert not node.issue(behind)
     assert node.issue(pair.state) == newer
@@ -127,8 +132,8 @@ def test_a_lagging_node_asks_the_leader_and_issues_nothing_until_it_has_caught_u
 def test_a_starting_node_keeps_receipts_until_it_has_the_key(pair):
     node, starting, old = Receipts(), Harness().state, pair.state.copy()
     for number in range(2 * UNMATCHED_MAX):
-        node.examine(starting, number.to_bytes(receipts.RECEIPT_BYTES, "little"))
-    node.examine(starting, lost := grant(pair, "lost"))
+        node.examine(starting, Shown(number.to_bytes(receipts.RECEIPT_BYTES, "little"), ""), 0)
+    node.examine(starting, Shown(lost := grant(pair, "lost"), ""), 0)
     assert len(node.unmatched) == UNMATCHED_MAX
     assert node.due(starting, 0) is None
     assert node.due(old, 0) == lost
