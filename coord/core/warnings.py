@@ -46,7 +46,9 @@ class ClusterCode:
     NO_MAJORITY = Code("No majority of the nodes answers.")
     EVEN_VOTERS = Code("The number of voting nodes is even.")
     NODE_FIRST_START = Code("A new node waits for the others to connect.")
-    NODE_UNREACHABLE = Code("A node is disconnected, or does not report.")
+    NODE_UNREACHABLE = Code(
+        "A node is disconnected or silent. Its `unreachable_cause` may say why."
+    )
     NODE_ABSTAINING = Code("A node has lost acknowledged entries, and does not vote.")
     NODE_BEHIND = Code("A node lacks many entries of the log.")
     NODE_STALLED = Code("A node's process has recently stalled.")
@@ -65,7 +67,7 @@ class ClusterCode:
     LEASE_TOO_SHORT = Code("A lease is too short for the measured latency.")
     NODES_OVERLOADED = Code("Most nodes are short of CPU for their members.")
     RENEWALS_LATE = Code("A primary's renewals are repeatedly late.")
-    FREQUENT_ELECTIONS = Code("The nodes often elect a new leader.")
+    FREQUENT_ELECTIONS = Code("The nodes often elect a new leader without being asked to.")
     CLOCK_DRIFT = Code("Two nodes' clocks drift apart faster than is allowed.")
     RESTORE_WAIT = Code("Nothing is granted yet after a restore or a rollback.")
     GROUP_AWAITED = Code("If this group is created, it waits for a primary from before a restore.")
@@ -92,6 +94,7 @@ class GroupCode:
     FAILSAFE_EXPOSED = Code("Despite failsafe mode, the primary would not survive an outage.")
     FAILSAFE_UNREGISTERED = Code("A member has not registered as a successor.")
     PAUSED = Code("The group is paused.")
+    MEMBER_RESTARTING = Code("A standby gets no clients while `coordctl restart` is restarting it.")
     MEMBER_DEGRADED = Code("A member reports itself degraded.")
     MEMBER_FAILED = Code("A member reports itself failed.")
     MEMBER_UNFIT = Code("A standby should get no clients, as when it does not replicate.")

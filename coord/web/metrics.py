@@ -36,6 +36,7 @@ from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.state import Cause, Group, State, Transition
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
+from coord.node.absences import find_absences
 from coord.node.client_certificates import client_certificates
 from coord.node.cluster_clock import clock_offset_ms
 from coord.node.freshness import measure_freshness
@@ -106,6 +107,11 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     ),
     "coord_streams": ("Open member streams on this node.", ()),
     "coord_node_silent_seconds": ("Time since the last message from a peer.", ("node",)),
+    "coord_node_unreachable_cause": (
+        "1 for the cause of a peer's silence, if this node knows it: stopped, added, refused, "
+        "refusing or quarantined.",
+        ("node", "cause"),
+    ),
     "coord_heartbeats_committed_total": ("Heartbeats that renewed a lease.", ()),
     "coord_heartbeats_refused_total": ("Heartbeats refused because the session had ended.", ()),
     "coord_stale_terms_refused_total": ("Term checks that found the term to be stale.", ()),
@@ -476,6 +482,8 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
         if node != coordinator.name:
             silent_s = silent_ms / 1000 if silent_ms >= 0 else float("inf")
             yield "coord_node_silent_seconds", (node,), silent_s
+    for name, absence in sorted(find_absences(coordinator).items()):
+        yield "coord_node_unreachable_cause", (name, absence.cause), 1
 
 
 def _sample_settings(group: Group) -> Iterator[Sample]:

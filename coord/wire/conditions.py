@@ -22,6 +22,8 @@ STALE_SUMMARIES = {
     "catching_up": "catching up",
     "no_leader": "no leader",
 }
+PLANNED_ABSENCES = ("stopped", "added")
+"""The values of a node's `unreachable_cause` that are an operator's doing."""
 NOT_SERVING = (SlotState.STARTING.value, SlotState.FAILING.value)
 """The states of an owner that gets no callers. Older nodes send no state: their owners serve."""
 
@@ -145,10 +147,15 @@ def _main_warning(group: types_pb2.Group) -> str:
         return f"moving to {'the best standby' if to == '*' else to}"
     if owner := next((member for member in group.members if member.slots and member.detail), None):
         return f"{owner.id}: {owner.detail}"
-    if unfit := [member.id for member in group.members if member.unfit]:
+    code = GroupCode.MEMBER_RESTARTING.name
+    restarting = next((one for one in group.warning_details if one.code == code), None)
+    others = [m for m in group.members if not restarting or m.id != restarting.member]
+    if unfit := [member.id for member in others if member.unfit]:
         return f"unfit: {', '.join(unfit)}"
     if degraded := [m.id for m in group.members if m.health == types_pb2.HEALTH_DEGRADED]:
         return f"degraded: {', '.join(degraded)}"
+    if restarting:
+        return restarting.summary
     expected = DatabaseCode.DATA_SET_ASIDE.name  # After any failover under load.
     return next((one.summary for one in warnings_of(group) if one.code != expected), "")
 

@@ -33,7 +33,12 @@ groups:
           description: "No lease can be granted or renewed, so primaries step down unless they continue in failsafe mode. Start the missing nodes or repair the network between them."
 
       - alert: CoordWaitingAtFirstStart
-        expr: max by (job, node) (coord_waiting_for_node) == 1
+        # A new node that a peer refuses would blame that peer.
+        expr: >-
+          max by (job, node) (
+            coord_waiting_for_node unless on (job, instance, node)
+            (coord_node_unreachable_cause{cause="refusing"} and on (job) coord_quorum == 1)
+          ) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -41,12 +46,39 @@ groups:
           description: "A node with a new data directory needs all others to connect once. Start {{ $labels.node }}; if it is running, see the nodes' logs."
 
       - alert: CoordNodeUnreachable
-        expr: max by (job, node) (coord_node_silent_seconds and on (job, instance) coord_quorum == 1) > 10
+        # A node that an operator has stopped or added gets time to start: see CoordNodeNotStarted.
+        expr: >-
+          max by (job, node) (coord_node_silent_seconds and on (job, instance) coord_quorum == 1) > 10
+          unless on (job, node) (
+            coord_node_unreachable_cause{cause=~"added|stopped"} and on (job, instance) coord_quorum == 1
+          )
         for: 20s
         labels: {severity: warning}
         annotations:
           summary: "coord node {{ $labels.node }} is unreachable"
-          description: "The cluster works, but survives fewer failures. Check the node's log."
+          description: "The cluster works, but survives fewer failures. Check the node's log, and run: coordctl node list"
+
+      - alert: CoordNodeNotStarted
+        expr: >-
+          max by (job, node, cause) (
+            coord_node_unreachable_cause{cause=~"added|stopped"} and on (job, instance) coord_quorum == 1
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "coord node {{ $labels.node }} was {{ $labels.cause }}, and has not connected for ten minutes"
+          description: "Start it, or see its log if you have."
+
+      - alert: CoordNodeRefused
+        expr: >-
+          max by (job, node) (
+            coord_node_unreachable_cause{cause=~"refused|refusing"} and on (job, instance) coord_quorum == 1
+          )
+        for: 20s
+        labels: {severity: warning}
+        annotations:
+          summary: "coord node {{ $labels.node }} answers, but is refused or refuses the others"
+          description: "For the cause and the remedy, run: coordctl node list"
 
       - alert: CoordStandbyUnfit
         expr: max by (job, group) (coord_standbys_unfit and on (job, instance) coord_quorum == 1) > 0
@@ -106,10 +138,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.group }} fails over repeatedly"
-          description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history {{ $labels.group }}"
+          description: "For the causes, run: coordctl history {{ $labels.group }}"
 
       - alert: CoordLeaseNearlyLost
-        expr: min_over_time((coord_lease_margin_seconds / coord_lease_seconds)[5m:]) < 0.34
+        # The lease of a primary that was replaced, as in a drill, was not "nearly" lost.
+        expr: >-
+          min_over_time((coord_lease_margin_seconds / coord_lease_seconds)[5m:]) < 0.34
+          unless sum without (cause) (coord_transitions_total) > sum without (cause) (coord_transitions_total offset 6m)
+          unless increase(coord_vacancies_total[6m]) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The primary of {{ $labels.group }} nearly lost its lease"
@@ -123,7 +160,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Heartbeats wait {{ $value | humanizeDuration }} for their acknowledgement"
-          description: "That is over a third of the shortest lease. The nodes are overloaded, or the lease is too short. Run: coordctl status"
+          description: "That is over a third of the shortest lease. For the measured latencies, run: coordctl status"
 
       - alert: CoordNodeBehind
         expr: coord_entries_behind > 1000
@@ -131,7 +168,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind"
-          description: "Its disk or its connection is too slow, and its local reads are stale."
+          description: "Its local reads are stale. Unless it is new or has just returned, check its disk, CPU and connection."
 
       - alert: CoordSlowDisk
         expr: avg_over_time(coord_fsync_seconds[5m]) > 0.05
@@ -220,7 +257,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} stalls repeatedly"
-          description: "Its machine is overloaded or is being paused. Failovers are delayed while it is the leader."
+          description: "Check whether its machine is overloaded or paused, or its disk slow. Failovers are delayed while it is the leader."
 
       - alert: CoordClockOffset
         expr: abs(coord_clock_offset_seconds) > 2

@@ -142,7 +142,7 @@ tests:
           - exp_labels: {severity: warning, job: coord, instance: n2}
             exp_annotations:
               summary: n2 is 6000 log entries behind
-              description: Its disk or its connection is too slow, and its local reads are stale.
+              description: Its local reads are stale. Unless it is new or has just returned, check its disk, CPU and connection.
 
   - name: heartbeats that wait too long for their lease are told
     interval: 15s
@@ -158,7 +158,7 @@ tests:
           - exp_labels: {severity: warning, job: coord}
             exp_annotations:
               summary: Heartbeats wait 995ms for their acknowledgement
-              description: "That is over a third of the shortest lease. The nodes are overloaded, or the lease is too short. Run: coordctl status"
+              description: "That is over a third of the shortest lease. For the measured latencies, run: coordctl status"
 
   - name: a standby that stays unfit raises an alert, one that recovers does not
     interval: 1m
@@ -193,11 +193,11 @@ tests:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
               summary: payments fails over repeatedly
-              description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history payments"
+              description: "For the causes, run: coordctl history payments"
           - exp_labels: {severity: warning, job: coord, group: alone}
             exp_annotations:
               summary: alone fails over repeatedly
-              description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history alone"
+              description: "For the causes, run: coordctl history alone"
 
   - name: one disk hangs, and another has no inodes for a snapshot
     interval: 30s
@@ -320,3 +320,40 @@ tests:
             exp_annotations:
               summary: The members of orders have different settings
               description: "The database would behave differently after a failover. For the settings, run: coordctl status"
+
+  - name: a stopped node gets ten minutes, and a refused one does not blame its peers
+    interval: 1m
+    input_series:
+      - {series: 'coord_quorum{job="coord", instance="n1"}', values: "1x12"}
+      - {series: 'coord_node_silent_seconds{job="coord", instance="n1", node="n2"}', values: "60x12"}
+      - {series: 'coord_node_unreachable_cause{job="coord", instance="n1", node="n2", cause="stopped"}', values: "1x12"}
+      - {series: 'coord_node_silent_seconds{job="coord", instance="n1", node="n3"}', values: "60x12"}
+      - {series: 'coord_node_unreachable_cause{job="coord", instance="n1", node="n3", cause="refused"}', values: "1x12"}
+      - {series: 'coord_waiting_for_node{job="coord", instance="n3", node="n1"}', values: "1x12"}
+      - {series: 'coord_node_unreachable_cause{job="coord", instance="n3", node="n1", cause="refusing"}', values: "1x12"}
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="CoordNodeRefused", node="n3"}', value: 1}
+          - {labels: '{alertname="CoordNodeUnreachable", node="n3"}', value: 1}
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing", node!="n3"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="CoordNodeNotStarted", node="n2"}', value: 1}
+
+  - name: a lease that runs out in a drill was not nearly lost
+    interval: 1m
+    input_series:
+      - {series: 'coord_lease_seconds{job="coord", group="drilled"}', values: "3x20"}
+      - {series: 'coord_lease_margin_seconds{job="coord", group="drilled"}', values: "2x9 0.1 2x9"}
+      - {series: 'coord_transitions_total{job="coord", group="drilled", cause="expired"}', values: "0x20"}
+      - {series: 'coord_transitions_total{job="coord", group="drilled", cause="drill"}', values: "_x11 1x9"}
+      - {series: 'coord_lease_seconds{job="coord", group="late"}', values: "3x20"}
+      - {series: 'coord_lease_margin_seconds{job="coord", group="late"}', values: "2x9 0.1 2x9"}
+      - {series: 'coord_transitions_total{job="coord", group="late", cause="expired"}', values: "1x20"}
+    promql_expr_test:
+      - expr: count by (group) (max_over_time(ALERTS{alertname="CoordLeaseNearlyLost", alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{group="late"}', value: 1}

@@ -1,6 +1,7 @@
 """Adds, removes and replaces real nodes while a primary keeps its term."""
 
 import asyncio
+import re
 import shutil
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -8,6 +9,8 @@ from pathlib import Path
 import pytest
 
 import coord
+from tests.support.cluster.coordctl import invoke_coordctl
+from tests.support.cluster.monitoring import until_page_has
 from tests.support.cluster.resizable import ResizableCluster
 
 pytestmark = pytest.mark.slow
@@ -47,3 +50,33 @@ async def test_membership_changes_do_not_disturb_a_primary(tmp_path: Path) -> No
 
         assert member.term() == term
         assert not demoted
+
+
+async def test_status_says_why_a_node_takes_no_part_only_if_that_is_known(tmp_path):
+    async def until_shown(cause):
+        for name in ("n1", "n2"):
+            series = f'coord_node_unreachable_cause{{cause="{cause}",node="n3"}} 1'
+            await until_page_has(cluster.nodes[name], "/metrics", series)
+
+    async with ResizableCluster(tmp_path) as cluster:
+        n1, _, n3 = cluster.nodes.values()
+        await cluster.stop("n3")
+        await until_shown("stopped")
+
+        shutil.rmtree(tmp_path / "data" / "n3")
+        await cluster.start("n3")
+        await until_shown("refused")
+        await until_page_has(n3, "/v1/status", "node n1 refuses n3")
+        for command in ("status", "node list"):
+            text = (await invoke_coordctl(cluster, f"{command} --timeout 30s")).stdout
+            assert re.search(r"^n3 +refused", text, re.M)
+            assert "coordctl node replace n3" in " ".join(text.split())
+
+        await cluster.kill("n3")
+        await cluster.coordctl("node", "replace", "n3")
+        await until_shown("added")
+        await cluster.start("n3")
+        await until_page_has(n3, "/metrics", "coord_state_current 1.0")
+
+        await cluster.kill("n3")
+        await until_page_has(n1, "/v1/status", "node n3 has not reported for")

@@ -57,6 +57,9 @@ async def test_a_diverged_node_is_reported_and_stays_stopped_until_replaced(tmp_
         code, result = await coordctl(cluster, "verify")
         assert code == 1
         assert f"coordctl node replace {node.name}" in result["violations"][0]
+        _, result = await coordctl(cluster, "node", "list")
+        causes = {one["name"]: one["unreachable_cause"] for one in result["nodes"]}
+        assert causes[node.name] == "quarantined"
 
         assert (await coordctl(cluster, "node", "replace", node.name))[0] == 0
         shutil.rmtree(cluster.folder / "data" / node.name)

@@ -175,6 +175,14 @@ async def test_the_headline_has_the_warnings_that_belong_to_no_group(serving, pa
         await expect(page.locator("#headline")).not_to_contain_text("noise")
 
 
+async def test_a_node_is_shown_with_the_cause_of_its_absence(serving, page):
+    async with serving() as port:
+        node = {"name": "n3", "role": "unreachable", "unreachable_cause": "refused"}
+        port.api.set_status(nodes=[node])
+        await open_dashboard(page, port)
+        await expect(page.locator("#nodes")).to_contain_text("refused")
+
+
 async def test_unhealthy_groups_sort_first_and_search_finds_any_group(serving, page):
     async with serving() as port:
         groups = [group(f"g-{i}", member(f"m-{i}", 0), member(f"s-{i}")) for i in range(200)]

@@ -30,7 +30,7 @@ def test_alerts_fire_when_they_should() -> None:
 
 
 def test_alerts_select_every_unplanned_cause() -> None:
-    selectors = re.findall(r'cause=~?"(.*?)"', ALERTS.read_text())
+    selectors = re.findall(r'_total\{cause=~?"(.*?)"', ALERTS.read_text())
     assert set(selectors) == {"|".join(OUTAGE_NAMES)}
 
 

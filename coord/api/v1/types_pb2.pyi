@@ -648,7 +648,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., successor_state: _Optional[str] = ..., total_unknown: bool = ...) -> None: ...
 
 class Node(_message.Message):
-    __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index", "certificates_expire", "certificate_problem", "waiting_for", "clock_offset", "disk_warnings", "observer")
+    __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index", "certificates_expire", "certificate_problem", "waiting_for", "clock_offset", "disk_warnings", "observer", "unreachable_cause", "unreachable_detail")
     class CertificatesExpireEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -683,6 +683,8 @@ class Node(_message.Message):
     CLOCK_OFFSET_FIELD_NUMBER: _ClassVar[int]
     DISK_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     OBSERVER_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_CAUSE_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_DETAIL_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: str
     api: str
@@ -710,7 +712,9 @@ class Node(_message.Message):
     clock_offset: _duration_pb2.Duration
     disk_warnings: _containers.RepeatedScalarFieldContainer[str]
     observer: bool
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ..., certificates_expire: _Optional[_Mapping[str, _timestamp_pb2.Timestamp]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., clock_offset: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., disk_warnings: _Optional[_Iterable[str]] = ..., observer: bool = ...) -> None: ...
+    unreachable_cause: str
+    unreachable_detail: str
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ..., certificates_expire: _Optional[_Mapping[str, _timestamp_pb2.Timestamp]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., clock_offset: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., disk_warnings: _Optional[_Iterable[str]] = ..., observer: bool = ..., unreachable_cause: _Optional[str] = ..., unreachable_detail: _Optional[str] = ...) -> None: ...
 
 class ClientCertificate(_message.Message):
     __slots__ = ("name", "host", "kind", "expires", "connected")

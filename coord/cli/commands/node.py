@@ -9,10 +9,20 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.completion import NODE
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
-from coord.cli.output.render import BAD, Cell, format_duration, format_size, table
+from coord.cli.output.render import (
+    BAD,
+    WARN,
+    Cell,
+    format_duration,
+    format_size,
+    printable,
+    table,
+    wrap,
+)
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.unchanged import succeed_if_unchanged
 from coord.errors import OutcomeUnknown, after_change
+from coord.wire.conditions import PLANNED_ABSENCES
 
 F = TypeVar("F", bound=Callable[..., Any])
 MAX_POLLS, POLL_INTERVAL_S = 20, 0.25
@@ -46,10 +56,15 @@ def format_nodes(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
         yield f"Nodes (membership epoch {response.epoch}):"
     headers = ["NODE", "ROLE", "API", "HTTP", "ZONE", "VERSION", ">INDEX", ">MEMORY", ">SILENT"]
     yield from table(headers, [_format_row(entry) for entry in response.nodes])
+    for entry in response.nodes:
+        if entry.unreachable_detail:
+            yield wrap(f" ! {printable(entry.unreachable_detail)}", indent="   ")
 
 
 def _format_row(entry: types_pb2.Node) -> list[str | Cell]:
-    unreachable = entry.role == "unreachable"
+    colour = ""
+    if entry.role == "unreachable":
+        colour = WARN if entry.unreachable_cause in PLANNED_ABSENCES else BAD
     figures = [
         str(entry.applied_index),
         format_size(entry.rss_bytes),
@@ -57,7 +72,7 @@ def _format_row(entry: types_pb2.Node) -> list[str | Cell]:
     ]
     return [
         Cell(entry.name, bold=entry.role == "leader"),
-        Cell(entry.role, BAD if unreachable else "", bold=entry.role == "leader"),
+        Cell(entry.unreachable_cause or entry.role, colour, bold=entry.role == "leader"),
         entry.api or "-",
         entry.http or "-",
         entry.zone or "-",

@@ -29,8 +29,10 @@ from coord.cli.output.routers import format_routers
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.client.transport.binding import identity_in
+from coord.core.warnings import ClusterCode
 from coord.errors import Unavailable
 from coord.wire.conditions import (
+    PLANNED_ABSENCES,
     Condition,
     assess_cluster,
     assess_group,
@@ -88,7 +90,7 @@ def status(settings: CliSettings, group: str) -> None:
 
     \b
     Nodes:
-      ROLE     the leader decides, and followers copy its log
+      ROLE     the leader decides, and followers copy its log; or why the node takes no part
       BEHIND   log entries by which the node trails the leader
       SYNC     how long its last write to disk took
       JOURNAL  size of its log on disk
@@ -221,7 +223,9 @@ def _format_node_row(node: types_pb2.Node) -> list[str | Cell]:
     if node.role == "unreachable":
         silence = milliseconds(node.silent_for)
         silent = f"silent for {format_duration(node.silent_for)}" if silence else "never seen"
-        return [Cell(node.name, BAD), Cell("unreachable", BAD), *["-"] * 6, Cell(silent, BAD)]
+        colour = WARN if node.unreachable_cause in PLANNED_ABSENCES else BAD
+        role = Cell(node.unreachable_cause or node.role, colour)
+        return [Cell(node.name, colour), role, *["-"] * 6, Cell(silent, colour)]
     is_leader = node.role == "leader"
     sync_ms = milliseconds(node.sync)
     stalls = "none"
@@ -244,12 +248,14 @@ def format_timing(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     """Format the measured values of the latencies that `coordctl config check` assumes."""
     if response.HasField("timing"):
         measured = response.timing
-        verdict = "is too high for" if measured.broken else "is within"
+        unrelated = (ClusterCode.FREQUENT_ELECTIONS.name, ClusterCode.CLOCK_DRIFT.name)
+        too_high = len(measured.broken) > sum(w.code in unrelated for w in warnings_of(response))
+        verdict = "is too high for" if too_high else "is within"
         yield colorize(
             f"Measured latency {verdict} the configured timeouts: round trip "
             f"{format_duration(measured.round_trip)}, fsync {format_duration(measured.sync)}, "
             f"heartbeat ack {format_duration(measured.ack)}",
-            WARN if measured.broken else "",
+            WARN if too_high else "",
         )
 
 

@@ -7,6 +7,7 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
+from coord.node.absences import find_absences
 from coord.node.cluster_clock import clock_offset_ms
 from coord.node.disk_warnings import disk_warnings
 from coord.node.interface import Coordinator
@@ -34,6 +35,7 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
         if node.role is not NodeRole.VOTER
     }
     disconnected = {peer.name for peer in status.peers if not peer.connected}
+    absences = find_absences(coordinator)
     nodes = []
     for name in sorted({*silent_ms, *reports, *waiting}):
         if name in waiting:
@@ -55,6 +57,7 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
             name != coordinator.name and not 0 <= silence_ms <= scaled(SILENT_MS)
         ):
             node.role = "unreachable"
+            node.unreachable_cause, node.unreachable_detail = absences.get(name, ("", ""))
         node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
         node.observer = roles.get(NodeName(name)) == "observer"
         nodes.append(node)

@@ -15,8 +15,9 @@ from coord.core.ids import NO_SESSION, WallMs
 from coord.core.planning.assignment import failover_command, recent_failovers
 from coord.core.planning.failsafe_status import Readiness, list_unregistered
 from coord.core.planning.router_reports import RouterReport
+from coord.core.restarts import RestartPhase
 from coord.core.slo import last_failover
-from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
+from coord.core.state import UNKNOWN_HEIRS, Cause, FailoverMode, Group, State
 from coord.core.warnings import ClusterCode, GroupCode, RouterCode, StatusWarning
 from coord.node.disk_warnings import disk_warnings
 from coord.server.admin.diagnostics import diagnostic_warnings
@@ -35,6 +36,19 @@ HOLDING_MS: Final = 1_500
 ROLLBACK_SHOWN_MS: Final = 24 * 3_600_000
 NAMED_MAX: Final = 4
 """Members with a warning each of one kind. `explain` lists all."""
+VACATED: Final = {
+    Cause.RELEASED: "{} gave up its slot",
+    Cause.UNHEALTHY: "{} lost its slot as unhealthy",
+    Cause.SWITCHOVER: "{} handed over in a switchover",
+    Cause.FAILBACK: "{} handed over in a failback",
+    Cause.REBALANCED: "{} handed over to balance the slots",
+    Cause.DRAINED: "{} was drained",
+    Cause.REMOVED: "{} was removed",
+    Cause.DRILL: "a drill ended the term of {}",
+    Cause.MANUAL: "an operator's failover ended the term of {}",
+    Cause.ASSERTED: "an operator declared {} dead",
+}
+"""How a slot became vacant, for the causes by which its owner has not simply left."""
 
 Warnings: TypeAlias = Iterator[StatusWarning]
 
@@ -76,7 +90,7 @@ def group_warnings(
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
         yield GroupCode.PAUSED(f"paused{why}", f": no automatic transition{until}")
-    yield from _health_warnings(members)
+    yield from _health_warnings(group, members)
     yield from diagnostic_warnings(members)
     yield from _objective_warnings(state, group)
     yield from _drill_warnings(state, group, wall_ms)
@@ -101,16 +115,17 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
         if len(group.slots) > 1:
             summary = f"{len(vacant)} of {len(group.slots)} slots have no owner"
         since = next((slot for slot in vacant if slot.term), None)
+        remedy = f"; see: coordctl explain {group.name}"
         if since is None:
-            yield GroupCode.NO_PRIMARY_YET(
-                f"{summary} yet",
-                ": no eligible member has joined; start one with the SDK or coord-agent",
-            )
+            if not any(state.sessions_in(group.name)):
+                remedy = ": no eligible member has joined; start one with the SDK or coord-agent"
+            yield GroupCode.NO_PRIMARY_YET(f"{summary} yet", remedy)
+        elif since.vacant_cause == Cause.RESTORED:
+            yield GroupCode.NO_PRIMARY(f"{summary} yet", f": {state.loss}{remedy}")
         else:
             last, cause = since.last_member or "the last one", since.vacant_cause.name.lower()
-            yield GroupCode.NO_PRIMARY(
-                f"{summary} since {last} left ({cause})", f"; see: coordctl explain {group.name}"
-            )
+            event = VACATED.get(since.vacant_cause, "{} left ({})").format(last, cause)
+            yield GroupCode.NO_PRIMARY(f"{summary} since {event}", remedy)
         if proposal:
             yield GroupCode.OPERATOR_NEEDED("no automatic failover", message=proposal)
         elif group.spec.failover == FailoverMode.MANUAL:
@@ -127,7 +142,7 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
 def _lock_warnings(state: State, group: Group, proposal: str) -> Warnings:
     """Why a lock that nobody holds cannot be acquired."""
     if state.quiet_ms:
-        why = ": after a restore, the lost cluster's leases must expire first"
+        why = f": {state.loss}, and the lost cluster's leases must expire first"
         yield GroupCode.OLD_LEASES_WAIT("not granted yet", why)
         return
     for index, slot in enumerate(group.slots):
@@ -171,6 +186,8 @@ def _standby_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warn
     if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
         summary = "no standby is eligible"
         remedy = f"start another member, or see: coordctl explain {group.name}"
+        if other := next((one for one in members if one.ineligible and not one.slots), None):
+            remedy = f"{other.id} cannot: {other.ineligible}; see: coordctl explain {group.name}"
         yield GroupCode.NO_STANDBY(
             summary, f": if the primary fails, no member takes over; {remedy}"
         )
@@ -210,16 +227,21 @@ def _failsafe_warnings(
         yield GroupCode.FAILSAFE_UNREGISTERED(f"{member} is not eligible", why, member=member)
 
 
-def _health_warnings(members: Sequence[types_pb2.Member]) -> Warnings:
+def _health_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
     for one in members:
         why = one.detail and f": {one.detail}"
         if one.health == types_pb2.HEALTH_DEGRADED:
             yield GroupCode.MEMBER_DEGRADED(f"{one.id} reports itself degraded", why, member=one.id)
         elif one.health == types_pb2.HEALTH_FAILED:
             yield GroupCode.MEMBER_FAILED(f"{one.id} reports itself failed", why, member=one.id)
+    restart = group.restart
+    step = restart.step if restart and restart.phase != RestartPhase.WAITING else None
     for one in members:
         if one.unfit and one.health != types_pb2.HEALTH_FAILED:
-            yield GroupCode.MEMBER_UNFIT(f"{one.id} is unfit", f": {one.unfit}", member=one.id)
+            code, what = GroupCode.MEMBER_UNFIT, "unfit"
+            if step and step.member == one.id:
+                code, what = GroupCode.MEMBER_RESTARTING, "being restarted"
+            yield code(f"{one.id} is {what}", f": {one.unfit}", member=one.id)
 
 
 def _objective_warnings(state: State, group: Group) -> Warnings:
@@ -288,7 +310,10 @@ def _node_warnings(node: types_pb2.Node, of_disk: Iterable[StatusWarning]) -> Wa
         yield ClusterCode.NODE_FIRST_START(f"{who} is waiting for {names} to connect (first start)")
     if node.role == "unreachable":
         silence_ms = duration_from_proto(node.silent_for)
-        if 0 < silence_ms < 1000:
+        if cause := node.unreachable_cause:
+            summary = f"{who} takes no part ({cause})"
+            yield ClusterCode.NODE_UNREACHABLE(summary, message=node.unreachable_detail)
+        elif 0 < silence_ms < 1000:
             yield ClusterCode.NODE_UNREACHABLE(f"the connection to {who} has just been lost")
         else:
             since = f"for {silence_ms // 1000} s" if silence_ms else "yet"
@@ -301,7 +326,8 @@ def _node_warnings(node: types_pb2.Node, of_disk: Iterable[StatusWarning]) -> Wa
             "form no majority, run `coordctl backup save --stale` and restore that backup",
         )
     if node.lag > LAG_MAX:
-        yield ClusterCode.NODE_BEHIND(f"{who} is {node.lag} entries behind")
+        why = ": it was added, and votes once it has caught up" * (node.role == "learner")
+        yield ClusterCode.NODE_BEHIND(f"{who} is {node.lag} entries behind", why)
     yield from of_disk
     if (stall_ms := duration_from_proto(node.worst_stall)) > STALL_MS:
         yield ClusterCode.NODE_STALLED(

@@ -140,7 +140,10 @@ function nodeItem(node) {
   const lag = Number(node.lag);
   const stalls = Number(node.stalls);
   const facts = unreachable
-    ? [node.http ? ["silent for ", elapsed(cluster.at - ms(node.silent_for))] : "never seen"]
+    ? [
+        node.unreachable_cause,
+        node.http ? ["silent for ", elapsed(cluster.at - ms(node.silent_for))] : "never seen",
+      ]
     : [
         node.role === "waiting" && `waiting for ${node.waiting_for.join(", ")}`,
         lag > BEHIND_ENTRIES && `${plural(lag, "entry", "entries")} behind`,
@@ -153,7 +156,7 @@ function nodeItem(node) {
     node.name === cluster.latest.node && "this node",
   ]);
   let state = lag > BEHIND_ENTRIES || !isCurrent() || node.role === "waiting" ? "warn" : "ok";
-  if (unreachable) state = "bad";
+  if (unreachable) state = ["stopped", "added"].includes(node.unreachable_cause) ? "warn" : "bad";
   return html(
     "li",
     mark(cluster.lostAt ? "unknown" : state),
@@ -178,13 +181,16 @@ function showNodes() {
   find("nodes")
     .querySelector("ul")
     .replaceChildren(...cluster.latest.nodes.map(nodeItem));
-  const { timing } = cluster.latest;
+  const { timing, cluster_warnings: warnings = [] } = cluster.latest;
+  const unrelated = warnings.filter(({ code }) =>
+    ["frequent_elections", "clock_drift"].includes(code),
+  );
   find("timing").hidden = !timing;
   if (timing)
     find("timing").replaceChildren(
       html(
         "p",
-        timing.broken.length
+        timing.broken.length > unrelated.length
           ? "Latency is too high for the timeouts"
           : "Latency is within the timeouts",
       ),

@@ -9,10 +9,15 @@ from coord.api.v1 import types_pb2
 from coord.core.commands import Note, SetPause
 from coord.core.ids import GroupName
 from coord.core.planning.ranking import Report
-from coord.core.state import FailoverMode, Router
+from coord.core.replication import Replication, ReplicationState
+from coord.core.restarts import Restart, RestartPhase, RestartStep
+from coord.core.state import Cause, FailoverMode, Router, Slot
+from coord.node.interface import MemberFacts
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.store.v1 import peer_pb2
+from coord.wire.conditions import assess_group
+from coord.wire.warnings import add_warnings
 from tests.support.server.one_node import join
 
 DAY_MS = 86_400_000
@@ -72,7 +77,7 @@ def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
     node.member_reports[session.handle] = Report(health=2, detail="no disk")
     assert warnings(node) == [
         "no standby is eligible: if the primary fails, no member takes over; "
-        "start another member, or see: coordctl explain g",
+        "b cannot: it reports itself failed: no disk; see: coordctl explain g",
         "b reports itself failed: no disk",
     ]
 
@@ -177,7 +182,7 @@ def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
         node.member_reports[node.state.session_of("g", name).handle] = Report(progress=progress)
     assert warnings(node) == [
         "no standby is eligible: if the primary fails, no member takes over; "
-        "start another member, or see: coordctl explain g"
+        "b cannot: lag 995 > 10; see: coordctl explain g"
     ]
 
 
@@ -188,3 +193,42 @@ def test_failover_advice_names_the_vacant_slot(one_node: Any) -> None:
     group = replace(group, slots=(replace(group.slots[0], owner=1), group.slots[1]))
     *_, last = group_warnings(node.state, group, [], 0)
     assert last.message.endswith("--to MEMBER --slot 1")
+
+
+@pytest.mark.parametrize(
+    ("term", "cause", "text"),
+    [
+        (0, Cause.NONE, "no primary yet"),
+        (1, Cause.DRAINED, "no primary since a was drained"),
+        (1, Cause.DRILL, "no primary since a drill ended the term of a"),
+        (1, Cause.RESTORED, "no primary yet: restored from a backup"),
+    ],
+)
+def test_a_vacancy_does_not_call_a_live_member_absent(node, term, cause, text):
+    node.create("g")
+    join(node, "a")
+    slot = Slot(term=term, last_member="a", vacant_cause=cause)
+    node.state.groups["g"] = replace(node.state.groups["g"], slots=(slot,))
+    assert warnings(node) == [f"{text}; see: coordctl explain g"]
+
+
+@pytest.mark.parametrize(
+    ("phase", "health", "code", "summary"),
+    [
+        (RestartPhase.RESTARTING, 0, "member_restarting", "b is being restarted"),
+        (RestartPhase.RESTARTING, 2, "member_failed", "unfit: b"),
+        (RestartPhase.WAITING, 0, "member_unfit", "unfit: b"),
+    ],
+)
+def test_a_restart_is_no_fault_and_hides_none(node, phase, health, code, summary):
+    node.create("g")
+    for name in "abc":
+        join(node, name)
+    report = Report(health=health, replication=Replication(state=ReplicationState.STARTING))
+    facts = {node.state.session_of("g", "b").handle: MemberFacts(report=report)}
+    restart = Restart(id="r", steps=(RestartStep(member="b"),), phase=phase)
+    group = node.state.groups["g"] = replace(node.state.groups["g"], restarts=(restart,))
+    message = types_pb2.Group(members=members_to_proto(node.state, group, facts.get))
+    add_warnings(message, group_warnings(node.state, group, message.members, 0))
+    assert [one.code for one in message.warning_details] == [code]
+    assert assess_group(message, None).summary == summary

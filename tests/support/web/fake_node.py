@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.events import Event
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, NodeName, SessionId, Term
+from coord.core.nodes import Roster
 from coord.core.state import Group, GroupSpec, Member, Session, Slot, State
 from coord.engine.interface import EngineStatus, RaftRole
 from coord.errors import NotFound, Unavailable
@@ -27,6 +28,7 @@ class FakeNode:
 
     name: NodeName = NodeName("n1")
     state: State = field(default_factory=State)
+    roster: Roster = field(default_factory=Roster)
     leading: bool = True
     draining: bool = False
     waiting_for: tuple[NodeName, ...] = ()
@@ -63,6 +65,9 @@ class FakeNode:
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
         return self.reports
+
+    def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
+        return []
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent_ms
