@@ -5,9 +5,11 @@ from collections.abc import Mapping
 from typing import Any
 
 import aiohttp
+from aiohttp.test_utils import make_mocked_request
 
 from coord.errors import Unauthenticated
 from coord.web.app import start_http
+from coord.web.auth import auth_middleware, is_revoked
 from tests.support.web.fake_node import FakeApi, FakeNode
 
 
@@ -35,3 +37,20 @@ async def test_pages_require_a_valid_token() -> None:
     for path in ("/", "/metrics", "/v1/status"):
         assert [statuses[path, value] for value in credentials] == [401, 200, 200, 401, 401], path
     assert {statuses["/healthz", value] for value in credentials} == {200}
+
+
+async def test_a_running_request_notices_that_its_token_was_removed():
+    tokens, revoked = {"secret"}, []
+
+    def look_up(token, certificate):
+        if token not in tokens:
+            raise Unauthenticated("this token is not known here")
+
+    async def handler(request):
+        revoked.append(is_revoked())
+        tokens.clear()
+        revoked.append(is_revoked())
+
+    request = make_mocked_request("GET", "/", {"Authorization": "Bearer secret"})
+    await auth_middleware(look_up)(request, handler)
+    assert revoked == [False, True]

@@ -10,6 +10,7 @@ from coord.core.fsm import admin, locks
 from coord.core.fsm.restore import restore_state
 from coord.core.levels import LOCK_OPTIONS_LEVEL
 from coord.core.planning.explain import explain
+from coord.core.planning.min_holds import MinHoldTimers
 from coord.core.planning.requests import failover
 from coord.core.state import Cause, Group, GroupSpec, LockMode
 from coord.wire.states import decode_state, encode_state
@@ -184,3 +185,47 @@ def test_an_operator_overrides_a_minimum_hold():
     cluster.close("b")
     cluster.apply(c.DeleteGroup(request_id="delete", name=cluster.group))
     assert cluster.use()
+
+
+@pytest.mark.parametrize(
+    ("inherited", "elapsed_ms", "age_ms", "wait_ms"),
+    [
+        (False, 0, 200_000, 60_000),  # A step of the wall clock does not end it.
+        (False, 99_999, 0, 1),
+        (False, 100_000, 0, None),
+        (True, 0, 0, 1000),
+        (True, 4000, 0, 4000),
+        (True, 0, 99_999, 1),
+        (True, 0, 100_000, None),
+        (True, 100_000, 0, None),
+    ],
+)
+def test_only_an_inherited_hold_follows_the_clusters_time(inherited, elapsed_ms, age_ms, wait_ms):
+    cluster = Locks()
+    cluster.advance_ms(500)
+    term, wall_ms = cluster.use(min_hold_ms=100_000), cluster.view.wall_ms + age_ms
+    timers, group = MinHoldTimers(term - (not inherited)), cluster.state.groups[cluster.group]
+    timers.plan(cluster.view, group)
+    cluster.leases.now_ms += elapsed_ms
+    end = c.EndMinHold(group=group.name, terms=(term,), at_ms=wall_ms)
+    expected = (None, cluster.leases.now_ms + wait_ms) if wait_ms else (end, None)
+    assert timers.plan(replace(cluster.view, wall_ms=wall_ms), group) == expected
+
+
+def test_a_service_can_neither_create_a_group_nor_set_a_minimum_hold():
+    cluster = Locks()
+    assert "temporary" not in cluster.take("a", LockMode.NONE).message
+    cluster.create()
+    assert cluster.join("a", min_hold_ms=5000).min_hold_ms == 0
+
+
+def test_a_holder_that_is_declared_dead_leaves_no_minimum_hold():
+    cluster = Locks()
+    cluster.take("a", min_hold_ms=5000)
+    term, ending = (
+        cluster.term(),
+        c.Ending(handle=cluster.session("a").handle, cause=Cause.ASSERTED),
+    )
+    cluster.apply(c.Transfer(endings=(ending,)))
+    cluster.apply(c.EndMinHold(group=cluster.group, terms=(term,)))  # It was already proposed.
+    assert not cluster.state.groups
