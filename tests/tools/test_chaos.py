@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.requirements import unavailable
-from tools.chaos import agents, bystanders
+from tools.chaos import agents, bystanders, lock_users
 from tools.chaos.checker import (
     SLACK_MS,
     STALL_FACTOR,
@@ -77,17 +77,31 @@ def test_a_short_run_of_chaos_violates_no_guarantee() -> None:
     assert found["faults"] > 0
     assert found["payments"] > 0
     assert found["program_runs"] > 0
+    assert found["lock_uses"] > 0
     assert any(name.startswith("minority") for name in found["by_fault"])
     assert (found["overlaps"], found["lost"], found["duplicated"], found["terms_back"]) == (0,) * 4
 
 
 @pytest.mark.slow
-def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
+def test_a_program_that_escapes_its_agent_and_a_second_holder_are_violations(tmp_path):
+    holder = f"echo 0 0 {sys.maxsize} >../../lock-claims/{lock_users.QUEUED}.stray\n"
     script = f'(shift 3; COORD_MEMBER=stray COORD_TERM=0 "$@") &\nexec {AGENT} "$@"'
-    done = run_with_fake_agent(tmp_path, script, "--only=names gone")
+    done = run_with_fake_agent(tmp_path, holder + script, "--only=names gone")
     assert done.returncode == VIOLATION, done.stdout + done.stderr
     found = json.loads(done.stdout)
-    assert found["overlaps"] == found["program_overlaps"] > 0
+    assert found["overlaps"] == found["program_overlaps"] + found["lock_overlaps"]
+    assert min(found["program_overlaps"], found["lock_overlaps"]) > 0
+
+
+@pytest.mark.parametrize(
+    ("second", "overlaps", "terms_back"), [("6 21 30", 0, 0), ("6 20 30", 1, 0), ("5 21 30", 0, 1)]
+)
+def test_each_lock_is_checked_by_itself(tmp_path, second, overlaps, terms_back):
+    one, other = lock_users.LOCKS
+    for name, use in {f"{one}.a": "5 10 20", f"{one}.b": second, f"{other}.b": "4 15 40"}.items():
+        (tmp_path / name).write_text(use)
+    assert lock_users.check(tmp_path) == (3, overlaps, terms_back)
+    assert [lock_users.were_taken(tmp_path, since_ns) for since_ns in (14, 15)] == [True, False]
 
 
 @pytest.mark.slow

@@ -9,6 +9,9 @@ A second group runs a program under coord-agent. Its hosts get blocked logs, slo
 disks, exhausted resources, frozen and killed processes, and clones, with and without a network cut.
 The programs' own output must show that no two ran at once and that one ran after every fault.
 
+Three processes compete for two locks, and share the network faults of the payment example. No two
+may hold a lock at once, each use must have a higher term, and both locks must be taken at the end.
+
 Twelve further primaries, the bystanders, get no faults. None may lose its term while a majority of
 nodes is healthy, unless this machine was starved at the time. To test that, the run starts with
 faults of the largest minority of nodes: freezes, slow, hung and full disks, and slow links. With

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from coord.errors import CoordError
-from tools.chaos import bystanders
+from tools.chaos import bystanders, lock_users
 from tools.chaos.agents import AGENTS, TIMEOUT_S
 from tools.chaos.catalog import REQUIREMENTS, AnyFault, select
 from tools.chaos.checker import (
@@ -320,8 +320,11 @@ async def inject(
             campaign.until_s, rng = time.monotonic() + failsafe_s, random.Random(f"{seed} failsafe")
             await campaign.inject_in_failsafe(groups, faults["failsafe"], rng)
         await testbed.stop_clients()
+        await testbed.wait_for_locks()
     except (CoordError, TimeoutError) as error:
         campaign.unrecovered.append(f"the end: {error!r}")
+    for host in await testbed.stop_lock_users():
+        campaign.unrecovered.append(f"a user of locks has exited; see {host}-locks.log")
 
 
 async def run(args: argparse.Namespace) -> int:
@@ -350,7 +353,9 @@ async def run(args: argparse.Namespace) -> int:
         groups = failsafe_groups(testbed, agent)
         try:
             faults = select(args.only, args.skip, list(testbed.unavailable))
-            await asyncio.gather(testbed.wait_for_agents(), testbed.start_bystanders())
+            await asyncio.gather(
+                testbed.wait_for_agents(), testbed.start_bystanders(), testbed.start_lock_users()
+            )
             for group in groups if args.failsafe else ():
                 await group.turn_on()
                 if reason := await group.why_not_ready():
@@ -386,16 +391,18 @@ async def run(args: argparse.Namespace) -> int:
         )
         accounts = testbed.accounts()
         lost_terms, checked_s = check_terms(campaign, strict=args.minority)
+        locks = lock_users.check(testbed.lock_output)
         result = {
             "seed": seed,
             "nodes": args.nodes,
             "seconds": round((ended_ns - campaign.started_ns) / 1e9, 1),
             "faults": campaign.faults.total(),
-            "overlaps": testbed.overlaps() + len(overlapping),
+            "overlaps": testbed.overlaps() + len(overlapping) + locks.overlaps,
             "lost": accounts.lost,
             "duplicated": accounts.duplicated,
             "terms_back": count_term_regressions(claims, testbed.ledger_terms())
-            + count_program_term_regressions(runs),
+            + count_program_term_regressions(runs)
+            + locks.terms_back,
             "nodes_disagree": int(not agreed),
             "outages": sum(outage.too_long for outage in found)
             + len(campaign.unrecovered)
@@ -407,6 +414,8 @@ async def run(args: argparse.Namespace) -> int:
             "program_runs": len(runs),
             "program_terms": len({run.term for run in runs}),
             "program_overlaps": len(overlapping),
+            "lock_uses": locks.uses,
+            "lock_overlaps": locks.overlaps,
             "bound_ms": bound_ms,
             "longest_outage_ms": round(max((outage.span.ms for outage in found), default=0)),
             "machine_late_ms": round(sum(stall.late_ms for stall in testbed.stalls)),

@@ -16,7 +16,7 @@ import coord
 from coord.config import analyze_timing, load
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
-from tools.chaos import bystanders
+from tools.chaos import bystanders, lock_users
 from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs, deadline
 from tools.chaos.checker import Stall
 from tools.chaos.dns import DnsServer
@@ -65,7 +65,10 @@ class Testbed(PaymentService):
         cluster = LocalCluster(
             folder / "coord",
             nodes=nodes,
-            settings=SETTINGS + GROUP_CONFIG + bystanders.group_config(bystander_lease_ms),
+            settings=SETTINGS
+            + GROUP_CONFIG
+            + lock_users.GROUP_CONFIG
+            + bystanders.group_config(bystander_lease_ms),
             security='insecure = "really"',
             places=[
                 Place(name, self.logs[name].redirect + self._enter(name)) for name in self.nodes
@@ -76,6 +79,9 @@ class Testbed(PaymentService):
         self.bystander_lease_ms = bystander_lease_ms
         self.bystander_output = folder / "bystander-claims"
         self._bystanders: asyncio.subprocess.Process | None = None
+        self.lock_output = folder / "lock-claims"
+        self.lock_output.mkdir()
+        self._lock_users: dict[str, asyncio.subprocess.Process] = {}
         self.programs = Programs(folder / "programs")
         self.agents: dict[str, AgentHost] = {}
         if agent:
@@ -229,6 +235,31 @@ class Testbed(PaymentService):
                 for claims in bystanders.read_all_claims(self.bystander_output).values()
             ):
                 await asyncio.sleep(POLL_S)
+
+    async def start_lock_users(self) -> None:
+        for name in GATEWAYS:
+            self._lock_users[name] = await spawn(
+                *self._enter(name),
+                *(sys.executable, "-m", lock_users.__name__, str(self.lock_output), name),
+                log=self.folder / f"{name}-locks.log",
+                endpoints=self.cluster.endpoints,
+            )
+        await self.wait_for_locks()
+
+    async def wait_for_locks(self) -> None:
+        """Wait until each lock has been taken once more."""
+        now_ns = time.monotonic_ns()
+        async with deadline("not all locks were taken"):
+            while not lock_users.were_taken(self.lock_output, now_ns):  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+
+    async def stop_lock_users(self) -> list[str]:
+        """Return the hosts of those that had exited by themselves."""
+        exited = [name for name, one in self._lock_users.items() if one.returncode is not None]
+        for process in self._lock_users.values():
+            signal_process(process, signal.SIGKILL)
+            await process.wait()
+        return exited
 
     # ---- waiting ----
 
