@@ -27,6 +27,8 @@ RESTORE = "TERMS=2 JOINS=1 RESTORES=1"
 # The limit is long enough for a primary to outlast the shortened wait.
 STOP = "TERMS=2 JOINS=1 STOPS=1 LIMIT=5"
 STOP_AND_REBOOT = f"{STOP} CLONE"
+REPLACE = f"{STOP} CLONE EARLIER"
+RETURN = "TERMS=2 JOINS=2 CLONE EARLIER"
 CHECKS = (
     Check("failovers", "TERMS=3"),
     Check("restart", RESTART),
@@ -38,6 +40,9 @@ CHECKS = (
     Check("restore", RESTORE),
     Check("stop", STOP),
     Check("stop-and-reboot", STOP_AND_REBOOT),
+    Check("replace-standby", REPLACE),
+    Check("replace-primary", f"{REPLACE} FIRST=1"),
+    Check("replace-and-return", RETURN),
     Check("no-waiting", "TERMS=2", "WAITING"),
     Check("no-unanimity", JOIN, "UNANIMITY"),
     Check("no-limit", JOIN, "LIMIT"),
@@ -54,6 +59,12 @@ CHECKS = (
     Check("no-stop-proof", STOP_AND_REBOOT, "STOP_PROOF"),
     Check("no-stop-wait", STOP_AND_REBOOT, "STOP_WAIT"),
     Check("no-stop-confirmation", STOP, "STOP_CONFIRMATION"),
+    Check("no-entry-at-expiry", REPLACE, "ENTRY_AT_EXPIRY"),
+    Check("no-present-entry", RETURN, "PRESENT_ENTRY"),
+    Check("no-every-name", RETURN, "EVERY_NAME"),
+    Check("no-every-stop", REPLACE, "EVERY_STOP"),
+    Check("no-name-check", RETURN, "NAME_CHECK"),
+    Check("no-claim-wait", REPLACE, "CLAIM_WAIT"),
 )
 
 

@@ -9,7 +9,9 @@
  * message, one report, and one round of promise requests per primary are in flight at a time.
  *
  * There are three incarnations. 0 and 1 start in the successor set, and 2 may join. With -DCLONE, 2
- * has the member id of 1, as after a reboot or on a cloned host.
+ * has the member id of 1, as after a reboot or on a cloned host. -DEARLIER adds
+ * `Failsafe.earlier` to that: 2 may replace a 1 that hangs, and take its place once it is gone. With
+ * a second join, 1 may return. -DFIRST is the first owner.
  *
  * -DJOINS, -DRESTARTS, -DREMOVALS, -DTOGGLES, -DRESTORES and -DSTOPS allow that many of each event.
  * An incarnation has one certificate here, so a stop ends it for good.
@@ -23,6 +25,9 @@
 
 #ifndef LIMIT
 #define LIMIT 3
+#endif
+#ifndef FIRST
+#define FIRST 0
 #endif
 #ifndef STOPS
 #define STOPS 0
@@ -122,12 +127,74 @@ byte i;
 #define ID_IS_FREE(p) true
 #endif
 
+/* ---- `Failsafe.earlier` (coord/core/failsafe.py), for the member whose processes are 1 and 2 ---- */
+
+#ifdef EARLIER
+byte earlier;          /* a bit for each entry that is kept */
+bool follows[N];       /* it holds the other one's name, or knows of its stop */
+
+#define PRESENT (SUCCESSORS & ~BIT(0))
+#define STOPPED (reported[1] << 1 | reported[2] << 2)
+#define IS_PROVABLE(p) (since[p] || earlier & BIT(p))
+
+/* The entries that a primary may be asking (`_earlier`). */
+#define ASKED(with_present) (CONFIRMED(1) || CONFIRMED(2) -> PRESENT : \
+    (earlier && with_present -> earlier | PRESENT : earlier))
+#ifdef WITHOUT_PRESENT_ENTRY
+#define REQUIRED ASKED(false)
+#else
+#define REQUIRED ASKED(armed)
+#endif
+
+#ifdef WITHOUT_EVERY_NAME
+#define TAKES_PLACE(p) (earlier & BIT(p) || earlier && follows[p])
+#else
+#define TAKES_PLACE(p) (earlier == BIT(p) || earlier && follows[p])
+#endif
+
+#ifdef WITHOUT_EVERY_STOP
+#define EARLIER_STOPPED (earlier & STOPPED)
+#else
+#define EARLIER_STOPPED (earlier && !(earlier & ~STOPPED))
+#endif
+
+/* Without the rule, a process goes on promising under a name that it has given up. */
+#ifdef WITHOUT_NAME_CHECK
+#define NAME_IS_FREE(p) true
+#else
+#define NAME_IS_FREE(p) gone[p]
+#endif
+
+#ifdef WITHOUT_CLAIM_WAIT
+#define AFTER_CLAIM(p) promised[p]
+#else
+#define AFTER_CLAIM(p) LEASE
+#endif
+
+/* It can become confirmed while its report is in flight, so it checks this itself. */
+#define MAY_FENCE(p) CONFIRMED(p)
+
+#define FOLLOW(p) \
+    :: d_step { !gone[p] && !follows[p] && NAME_IS_FREE(3 - p) && REQUIRED & BIT(3 - p) -> \
+        follows[p] = true; promised[p] = AFTER_CLAIM(p) } \
+    :: d_step { since[p] > confirmed && HAS_SESSION(p) && earlier && follows[p] -> \
+        version++; since[p] = confirmed; settle() }
+#else
+#define IS_PROVABLE(p) since[p]
+#define EARLIER_STOPPED false
+#define MAY_FENCE(p) true
+#define FOLLOW(p)
+#endif
+
 /* ---- the coordinator ---- */
 
 /* If no primary can be extending its lease, every successor is confirmed. */
 inline settle() {
+#ifdef EARLIER
+    earlier = (CONFIRMED(1) || CONFIRMED(2) || !armed && !former -> 0 : earlier);
+#endif
     if
-    :: former && (CUTS_SHORT(0) || CUTS_SHORT(1) || CUTS_SHORT(2)) ->
+    :: former && (CUTS_SHORT(0) || CUTS_SHORT(1) || CUTS_SHORT(2) || EARLIER_STOPPED) ->
         former_left = MIN(former_left, AFTER_STOP)
     :: enforced && !armed && !former ->
         confirmed = version;
@@ -142,11 +209,20 @@ inline settle() {
 inline vacate() { owner = NONE; attached = false; armed = false; lease = 0; settle() }
 
 inline expire() {
+#if defined(EARLIER) && !defined(WITHOUT_ENTRY_AT_EXPIRY)
+    earlier = ASKED(armed);
+#endif
     if :: armed -> former = term; former_left = LIMIT :: else fi;
     vacate()
 }
 
+inline drop_report() { report_from = NONE; report_version = 0; report_fenced = 0 }
+
 inline register(p) {
+#ifdef EARLIER
+    earlier = REQUIRED;
+    if :: report_from == 3 - p -> drop_report() :: else fi;  /* Its session has ended. */
+#endif
     version++;
     since[p] = version; reported[p] = false;
 #ifdef CLONE
@@ -163,11 +239,12 @@ inline register(p) {
     :: else
     fi;
 #endif
+#ifdef EARLIER
+    if :: p > 0 && since[p] > confirmed && TAKES_PLACE(p) -> since[p] = confirmed :: else fi;
+#endif
     armed = armed || owner == p;
     settle()
 }
-
-inline drop_report() { report_from = NONE; report_version = 0; report_fenced = 0 }
 
 inline apply_report() {
     if
@@ -254,7 +331,7 @@ inline take_up(p) {
 #ifdef WITHOUT_FENCE_DELAY
 #define FENCED(p) (held[p] -> held[p] : lowest[p])
 #else
-#define FENCED(p) (promised[p] -> 0 : (held[p] -> held[p] : lowest[p]))
+#define FENCED(p) (promised[p] || !MAY_FENCE(p) -> 0 : (held[p] -> held[p] : lowest[p]))
 #endif
 
 #ifdef WITHOUT_RESTART_WAIT
@@ -326,7 +403,7 @@ inline take_up(p) {
     :: d_step { stops && !gone[p] -> \
         stops--; stop(p); gone[p] = true; attached = attached && owner != p; \
         lowest[p] = 0; promised[p] = 0 } \
-    :: d_step { HAS_PROOF(p) && since[p] && !reported[p] -> reported[p] = true; settle() } \
+    :: d_step { HAS_PROOF(p) && IS_PROVABLE(p) && !reported[p] -> reported[p] = true; settle() } \
     /* The process loses its memory. Under the agent, its program runs until the deadline. */ \
     :: d_step { restarts -> \
         restarts--; give_up(p); attached = attached && owner != p; \
@@ -375,13 +452,15 @@ inline toggle() {
 active proctype group() {
     d_step {
         since[0] = 1; since[1] = 1;
-        owner = 0; attached = true; term = 1; armed = true; lease = LEASE
+        owner = FIRST; attached = true; term = 1; armed = true; lease = LEASE
     }
 end:
     do
     STEPS(0)
     STEPS(1)
     STEPS(2)
+    FOLLOW(1)
+    FOLLOW(2)
     :: d_step { owner != NONE && !lease -> expire() }
     :: d_step { report_from != NONE -> apply_report() }
     :: d_step { former && !former_left -> former = 0; settle() }
