@@ -29,6 +29,7 @@ def untested():
 TESTS = """\
 import os
 from coord.core import leases
+import gc; gc.freeze()
 
 def test_after_the_end():
     assert leases.is_over(2, 1)
@@ -66,9 +67,18 @@ def mutate(project, *arguments):
     )
 
 
-def test_a_hang_is_a_detection_a_flaky_failure_is_none_and_a_broken_test_is_an_error(project):
+def test_since_selects_the_changed_lines(project):
+    subprocess.run(["git", "add", "."], cwd=project, check=True)
+    tree = subprocess.check_output(["git", "write-tree"], cwd=project, text=True).strip()
+    (project / "coord/core/leases.py").write_text("\n" + SOURCE.replace("True", "False"))
+    output = mutate(project, "--since", tree, "--quick", "--tests=tests/core").stdout
+    assert re.findall(r"leases.py:(\w+):", output) == ["untested"]
+
+
+@pytest.mark.parametrize("mode", [(), ("--quick",)])
+def test_a_hang_is_a_detection_a_flaky_failure_is_none_and_a_broken_test_is_an_error(project, mode):
     before = {path: path.stat().st_mtime_ns for path in project.rglob("*")}
-    output = mutate(project, "--seed", "5").stdout
+    output = mutate(project, "--seed", "5", *mode).stdout
     assert sorted(re.findall(r"^(\w+) coord/core/leases.py:(\w+):1", output, re.M)) == [
         ("SURVIVED", "is_over"),
         ("SURVIVED", "untested"),
@@ -80,6 +90,6 @@ def test_a_hang_is_a_detection_a_flaky_failure_is_none_and_a_broken_test_is_an_e
 
     # The records of the first run are still used.
     (project / "coord/core/leases.py").write_text(SOURCE.replace(">=", "<"))
-    result = mutate(project, "coord/core/leases.py:untested")
+    result = mutate(project, "coord/core/leases.py:untested", *mode)
     assert result.returncode == 1
     assert "test_after_the_end fails without a mutant" in result.stderr

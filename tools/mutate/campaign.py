@@ -31,9 +31,13 @@ def copy_of(checkout: Path) -> Iterator[Path]:
         yield root
 
 
+def time_limits(tests: list[Record]) -> dict[str, float]:
+    return {record.test: SLACK_S + 3 * record.duration_s for record in tests}
+
+
 def detect(root: Path, mutant: Mutant, tests: list[Record]) -> str | None:
     """A test that fails with the mutant, then passes without it, and then fails with it again."""
-    limits_s = {record.test: SLACK_S + 3 * record.duration_s for record in tests}
+    limits_s = time_limits(tests)
     while suspect := _first_failure_with(root, mutant, limits_s):
         started_s = time.monotonic()
         require_pass(root, suspect)

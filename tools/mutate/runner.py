@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,9 @@ from typing import Any
 import hypothesis
 import pytest
 
+Work = Callable[[Callable[[Any], None]], object]
+
+_IMPORT_S = 30
 _SLOW_IMPORTS = ("grpc.aio", "aiohttp.web", "pytest_asyncio.plugin", "hypothesis.strategies")
 
 
@@ -21,25 +24,35 @@ class BrokenTests(Exception):
     """Tests fail without a mutant."""
 
 
-def run_pytest(file: str, plugin: object) -> bool:
-    """Whether the tests of one file pass. Only for the process that `child` starts."""
+def run_pytest(files: list[str], plugin: object) -> bool:
+    """Whether the tests of these files pass. Only for the process that `child` starts."""
     options = ["-q", "-m", "not needs", "--tb=no", "--assert=plain", "-p", "no:cacheprovider"]
     options += ["-p", "pytest_asyncio.plugin", "--disable-plugin-autoload", "--basetemp=tmp"]
-    code = pytest.main([*options, file], plugins=[plugin])
+    code = pytest.main([*options, *files], plugins=[plugin])
     return code in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
 
 
-@contextmanager
-def child(root: Path, work: Callable[[Callable[[Any], None]], None]) -> Iterator[Connection]:
-    """Runs `work(send)` in `root`, and yields the connection that receives what it sends."""
+def child(root: Path, work: Work) -> AbstractContextManager[Connection]:
+    """As `forked`, with the code and the tests in `root`."""
     for module in _SLOW_IMPORTS:
         importlib.import_module(module)
     assert "coord" not in sys.modules, "the child would test the checkout instead of its copy"
+
+    def work_in_root(send: Callable[[Any], None]) -> None:
+        _enter(root)
+        work(send)
+
+    return forked(work_in_root)
+
+
+@contextmanager
+def forked(work: Work) -> Iterator[Connection]:
+    """Runs `work(send)`, and yields the connection that receives what it sends."""
     receiver, sender = multiprocessing.Pipe(duplex=False)
     pid = os.fork()
     if pid == 0:
         try:
-            _enter(root)
+            os.setpgid(0, 0)
             work(sender.send)
         finally:
             os._exit(0)
@@ -54,7 +67,6 @@ def child(root: Path, work: Callable[[Callable[[Any], None]], None]) -> Iterator
 
 
 def _enter(root: Path) -> None:
-    os.setpgid(0, 0)
     os.chdir(root)
     sys.path.insert(0, str(root))
     sys.dont_write_bytecode = False
@@ -96,20 +108,28 @@ def first_failure(root: Path, limits_s: dict[str, float]) -> str | None:
 
     def work(send: Callable[[Any], None]) -> None:
         for file, tests in by_file.items():
-            send(tests[0])  # It takes the blame if the file cannot be imported.
-            if not run_pytest(file, _Selection(tests, send)):
+            send((tests[0],))  # It takes the blame if the file cannot be imported.
+            if not run_pytest([file], _Selection(tests, send)):
                 return
         send(True)
 
     if not limits_s:
         return None
-    running = next(iter(limits_s))
-    with child(root, work) as messages, suppress(EOFError):
-        while messages.poll(limits_s[running]):
+    with child(root, work) as messages:
+        return await_failure(messages, limits_s)
+
+
+def await_failure(messages: Connection, limits_s: dict[str, float]) -> str | None:
+    """The sender names each test that it starts, and then says whether all have passed. A name in
+    a tuple announces the import of that test's file, which does not count towards its limit."""
+    running, importing = next(iter(limits_s)), True
+    with suppress(EOFError):
+        while messages.poll(limits_s[running] + importing * _IMPORT_S):
             message = messages.recv()
             if isinstance(message, bool):
                 return None if message else running
-            running = message
+            importing = isinstance(message, tuple)
+            running = message[0] if importing else message
     return running
 
 

@@ -1,4 +1,4 @@
-"""The code that decides authority or durability, and the tests that have to detect its mutants."""
+"""The code that decides authority, durability or access, and the tests for its mutants."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -12,6 +12,20 @@ SOURCES = (
     "coord/client/lease/ownership.py",
     "coord/client/lease/handoff.py",
     "coord/client/failsafe/tracker.py",
+    "coord/client/failsafe/incarnation.py",
+    "coord/core/locks.py",
+    "coord/core/planning/min_holds.py",
+    # Access
+    "coord/config/access.py",
+    "coord/config/load_access.py",
+    "coord/server/rpc/auth.py",
+    "coord/server/rpc/interceptor.py",
+    "coord/web/auth.py",
+    "coord/router/logins*.py",
+    "coord/router/pgbouncer_users.py",
+    # Fencing
+    "coord/fencing/callers.py",
+    "coord/fencing/files.py",
     # State machine
     "coord/core/fsm",
     "coord/core/settings.py",
@@ -57,6 +71,14 @@ TESTS = (
     "tests/client/test_failsafe_tracker*.py",
     "tests/sim/test_scenarios.py",
     "tests/daemon",
+    "tests/client/test_failsafe_links.py",
+    "tests/config",
+    "tests/server/rpc",
+    "tests/web/test_auth*.py",
+    "tests/router/test_logins*.py",
+    "tests/router/test_pgbouncer_users.py",
+    "tests/fencing/test_files.py",
+    "tests/fencing/test_*callers.py",
 )
 
 

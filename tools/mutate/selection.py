@@ -1,8 +1,8 @@
 """Records which statements each test runs, and chooses the tests for a mutant.
 
-A record is kept until its test file changes. It names statements by function and text, so that it
-outlasts most changes of the code. An outdated record can cause a false survivor, but never a false
-detection.
+A record is kept until its test file or the scope changes. It names statements by function and text,
+so that it outlasts most changes of the code. An outdated record can cause a false survivor, but
+never a false detection.
 """
 
 import ast
@@ -81,7 +81,7 @@ def record(root: Path, file: str, sources: list[str], *, refresh: bool) -> list[
 
     def work(send: Callable[[Any], None]) -> None:
         recorder = _Recorder(root, sources)
-        if not run_pytest(file, recorder) and not recorder.failed:
+        if not run_pytest([file], recorder) and not recorder.failed:
             return
         recorder.coverage.stop()
         data = recorder.coverage.get_data()
@@ -103,7 +103,7 @@ def record(root: Path, file: str, sources: list[str], *, refresh: bool) -> list[
             require_pass(root, test)
         return rows
 
-    rows = cached(f"{file}\n{(root / file).read_text()}", measure, refresh=refresh)
+    rows = cached(f"{sources}\n{file}\n{(root / file).read_text()}", measure, refresh=refresh)
     return [Record(test, wall_s, cpu_s, frozenset(places)) for test, wall_s, cpu_s, places in rows]
 
 
