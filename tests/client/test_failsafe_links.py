@@ -99,6 +99,23 @@ def test_only_free_names_of_the_same_place_can_be_claimed(tmp_path):
     third.release()
 
 
+def test_a_process_holds_one_to_six_names(tmp_path):
+    own, *others = (incarnation(tmp_path) for _ in range(8))
+    names = [one.name for one in others]
+    for one in others:
+        one.release()
+    assert [own.claim(names[:count]) for count in (0, 7, 6)] == [False, False, True]
+    own.release()
+    assert (len(own.name), own.random_name) == (191, "")
+
+
+def test_without_proc_a_process_has_a_random_name_and_claims_none(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.client.failsafe.incarnation.NETWORK_NAMESPACE", tmp_path / "none")
+    own = incarnation(tmp_path)
+    assert not own.claim([".other"])
+    assert own.name == own.random_name != incarnation(tmp_path).name
+
+
 @pytest.mark.slow
 def test_a_forked_child_does_not_keep_the_incarnation(tmp_path):
     program = [sys.executable, "-c", FORK, tmp_path]

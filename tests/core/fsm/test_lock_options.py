@@ -8,6 +8,7 @@ from coord.core import commands as c
 from coord.core import receipts
 from coord.core.fsm import admin, locks
 from coord.core.fsm.restore import restore_state
+from coord.core.ids import NO_SESSION
 from coord.core.levels import LOCK_OPTIONS_LEVEL
 from coord.core.planning.explain import explain
 from coord.core.planning.min_holds import MinHoldTimers
@@ -45,6 +46,9 @@ class Locks(Harness):
 def test_a_temporary_group_lasts_until_its_last_use_has_closed_or_expired():
     cluster = Locks()
     cluster.take("a")
+    group = cluster.state.groups[cluster.group]
+    assert (group.lock, group.created_at_ms) == (True, cluster.view.wall_ms)
+    assert "create it" in cluster.request(cluster.opening("service")).message
     assert "held by a" in cluster.take("b").message
     cluster.take("b", LockMode.WAIT)
     cluster.close("a")
@@ -84,6 +88,7 @@ def test_a_lock_cannot_take_the_name_of_a_primary_that_may_be_in_failsafe_mode()
     cluster.state = restore_state(cluster.state, "new", 1, groups=lost)
     cluster.apply(c.EndQuiet())
     assert "failsafe" in cluster.take("a").message
+    assert cluster.take("a").error == "Conflict"
     assert cluster.is_empty()
 
 
@@ -129,6 +134,7 @@ def test_one_identity_cannot_use_up_the_room_of_others_or_of_operators(monkeypat
     assert "'ann' has 2" in cluster.take("a", group="three", identity="ann").message
     assert not cluster.take("b", group="three", identity="bob").error
     assert "the cluster has 3" in cluster.take("b", group="four", identity="bob").message
+    assert cluster.take("b", group="four").error == "TooMuch"
     assert not cluster.create("service").error
     cluster.advance_ms(100)
     assert not cluster.take("a", group="four", identity="ann").error
@@ -229,3 +235,11 @@ def test_a_holder_that_is_declared_dead_leaves_no_minimum_hold():
     cluster.apply(c.Transfer(endings=(ending,)))
     cluster.apply(c.EndMinHold(group=cluster.group, terms=(term,)))  # It was already proposed.
     assert not cluster.state.groups
+
+
+def test_a_grant_in_the_log_has_no_effect_during_a_minimum_hold():
+    cluster = Locks()
+    judged = {"judged_term": cluster.use(min_hold_ms=5000), "judged_owner": NO_SESSION}
+    waiter = cluster.take("b", LockMode.WAIT).handle
+    cluster.apply(c.Transfer(grants=(c.Grant(group=cluster.group, slot=0, to=waiter, **judged),)))
+    assert not cluster.primary()

@@ -6,7 +6,7 @@ import pytest
 
 from coord.core import invariants
 from coord.core.audit import find_broken_link
-from coord.core.commands import Grant, Note, SetPause, Transfer
+from coord.core.commands import EndQuiet, Grant, Note, SetPause, Transfer
 from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restore_state
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
@@ -208,3 +208,24 @@ def test_hold_counts_from_the_end_of_the_old_leases(cluster: Harness) -> None:
     assert new.primary() == ""
     new.advance_ms(600, alive=["b"])
     assert new.primary() == "b"
+
+
+def test_a_retried_request_gets_its_old_answer_unless_that_is_a_session(pair):
+    new = restore_state(pair.state, "new", EPOCH)
+    assert {request.split()[0] for request in pair.state.requests} == {"make", "open"}
+    assert {request.split()[0] for request in new.requests} == {"make"}
+    entry = new.audit[-1]
+    assert (entry.actor, entry.target, entry.outcome) == ("", "new", "from a backup of 'c'")
+
+
+def test_the_old_clusters_receipts_mean_nothing_to_the_new_one(pair):
+    pair.state.receipt_key = pair.state.marks = b"k" * 16
+    new = restore_state(pair.state, "new", EPOCH)
+    assert (new.receipt_key, new.marks) == (b"", b"")
+
+
+@pytest.mark.parametrize("epoch", [1, EPOCH - 1, EPOCH])
+def test_the_end_of_an_earlier_quiet_period_does_not_end_this_one(pair, epoch):
+    new = in_a_new_cluster(pair.state)
+    new.apply(EndQuiet(epoch=epoch))
+    assert bool(new.state.quiet_ms) == (epoch < EPOCH)
