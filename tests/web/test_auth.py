@@ -39,10 +39,12 @@ async def test_pages_require_a_valid_token() -> None:
     assert {statuses["/healthz", value] for value in credentials} == {200}
 
 
-async def test_a_running_request_notices_that_its_token_was_removed():
+async def test_a_running_request_notices_that_its_token_was_removed(monkeypatch):
+    monkeypatch.setattr("coord.web.auth.get_certificate", lambda request: {"subject": ()})
     tokens, revoked = {"secret"}, []
 
     def look_up(token, certificate):
+        assert certificate == {"subject": ()}
         if token not in tokens:
             raise Unauthenticated("this token is not known here")
 
