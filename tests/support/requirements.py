@@ -65,6 +65,9 @@ def _why_missing(name):
     if name == "fuse":
         error = _error_in_namespaces(": <>/dev/fuse")
         return error and f"needs FUSE: {error}"
+    if name == "tun":
+        error = _error_in_namespaces("ip tuntap add mode tun")
+        return error and f"needs access to /dev/net/tun: {error}"
     if name == "systemd" and os.geteuid() and not os.path.isdir("/run/systemd"):
         return "systemd-analyze needs root on a system that systemd has not booted"
     program, package = PROGRAMS[name]

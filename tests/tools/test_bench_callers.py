@@ -67,7 +67,7 @@ def test_a_closed_idle_session_is_not_counted_as_a_cut_transaction():
     }
 
 
-@pytest.mark.needs("haproxy", "ip", "namespaces")
+@pytest.mark.needs("haproxy", "ip", "namespaces", "tun")
 def test_a_lost_host_fails_only_requests_in_flight():
     command = ("-m", "tools.bench", "callers", "--json", "--only=http,host_loss", "--rounds=1")
     as_root = ("unshare", "--user", "--map-root-user") if os.geteuid() else ()
