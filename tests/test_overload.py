@@ -30,13 +30,15 @@ async def test_a_late_loop_with_few_members_is_left_alone():
 
 
 @pytest.mark.slow
-async def test_members_wait_for_an_overloaded_loop_until_it_has_caught_up():
+async def test_only_standbys_wait_for_an_overloaded_loop_until_it_has_caught_up():
     meter = LoadMeter()
     await be_late(meter, STREAMS_MIN, turns=4)
     assert meter.overloaded
     assert not meter.slowed_by_members
-    waiting = asyncio.gather(*(meter.admit() for _ in range(8)))
-    await be_late(meter, STREAMS_MIN, turns=6)
+    waiting = asyncio.gather(*(meter.admit(lambda: True) for _ in range(8)))
+    needed = asyncio.create_task(meter.admit())
+    while not needed.done():
+        await be_late(meter, STREAMS_MIN, turns=1)
     assert not waiting.done()
     await asyncio.wait_for(waiting, 30)
     await eventually(lambda: not meter.overloaded and not meter.crowded)

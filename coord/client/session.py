@@ -45,7 +45,7 @@ from coord.client.failsafe.tracker import (
     LeaseFacts,
     Peer,
 )
-from coord.client.lease.cadence import heartbeat_wait_ms, overload_wait_ms
+from coord.client.lease.cadence import heartbeat_wait_ms
 from coord.client.lease.pace import Pace
 from coord.client.transport.hedging import Lease
 from coord.compat import add_aliases
@@ -449,10 +449,11 @@ class LeaseTracker:
         ended_ms, self._ran_out_at = self._ran_out_at, None
         return ended_ms
 
-    def set_overloaded(self, overloaded: bool) -> None:
+    def set_overloaded(self, overloaded: bool, reserve_ms: int | None = None) -> None:
         """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
-        because promises would cost more than the heartbeats."""
+        because promises would cost more than the heartbeats. See `Pace.reserve_ms`."""
         self._pace.overloaded = overloaded and self.failsafe.view is None and not self.is_lock
+        self._pace.reserve_ms = reserve_ms
 
     # Events.
 
@@ -627,9 +628,7 @@ class LeaseTracker:
             self._candidates[slot] = None
             last = self._leaving and not self.stopping
             if stopping.released and self.session is not None and not last:
-                release = self._release(slot, term, stepping_down=stopping.stepping_down)
-                if now >= self._pace.rests_until:
-                    actions += release
+                actions += self._release(slot, term, stepping_down=stopping.stepping_down)
             actions += self._after_work_stopped()
         return actions + self._due(now)
 
@@ -707,28 +706,16 @@ class LeaseTracker:
             actions += self._give_up(now, list(self.authority.terms), why)
             # After an outage, the nodes have to catch up with the releases of all members.
             self._repeat_at = None
-        if now >= self.authority.until_ms and self._pace.rest_if_too_late(
-            now, self.lease_ms, was_primary=bool(actions)
-        ):
-            self._sent = {}
         return actions
 
     def _next_heartbeat_at(self) -> MemberMs:
         if not (self._pace.overloaded and self._is_regular):
-            return max(self._heartbeat_at, self._pace.rests_until)
-        since = self._pace.renewed_at
-        if self._pace.awaits_answer:
-            since, wait_ms = self._last_heartbeat_at, self.lease_ms
-        elif self._offered or self.stopping:
-            wait_ms = 0  # Starting and stopping need most of a lease.
-        elif self._terms:
-            usable_ms = self.lease_ms - self.failsafe.stop_margin_ms()
-            wait_ms = self._pace.primary_interval_ms(self.session or b"", usable_ms)
-        else:
-            wait_ms = self.lease_ms * 2 // 3
-        if self._wall_offset_ms is not None:
-            wait_ms = overload_wait_ms(int(since) + self._wall_offset_ms, wait_ms, self.lease_ms)
-        return max(self._heartbeat_at, self._pace.rests_until, since + wait_ms)
+            return self._heartbeat_at
+        stops_at = self.authority.until_ms - self.failsafe.stop_margin_ms() if self._terms else None
+        if self._offered or self.stopping:
+            stops_at = self._last_heartbeat_at  # Starting and stopping leave no time to spare.
+        paced_at = self._pace.due_at(self.lease_ms, stops_at, self._wall_offset_ms)
+        return max(self._heartbeat_at, paced_at)
 
     def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""

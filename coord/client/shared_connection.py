@@ -345,6 +345,8 @@ class _MultiplexedStream:
                     own.acks.most_nodes_busy = response.acks.most_nodes_busy
                     # Several members would send more messages if each had its own pace.
                     own.acks.overloaded = response.acks.overloaded and len(self.member_streams) == 1
+                    if own.acks.overloaded:
+                        own.acks.election_reserve.CopyFrom(response.acks.election_reserve)
                     own.header.CopyFrom(response.header)
                     member_stream.on_message(member_stream, own)
                 return

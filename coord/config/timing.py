@@ -15,6 +15,7 @@ from typing import Final
 from coord.compat import TimingReportAliases, accept_old_keywords, add_aliases
 from coord.config.schema import Config, Latencies, Timing
 from coord.core.ids import GroupName
+from coord.core.lease_budget import LeaseBudget
 from coord.core.leases import (
     PPM,
     expiry_wait_ms,
@@ -149,6 +150,18 @@ def analyze_timing(
     )
 
 
+def lease_budget(config: Config) -> LeaseBudget:
+    """The room in the constraint "coordinator dies", which overload may use."""
+    timing = config.timing
+    default = _LeaseTiming(config, timing.assumed, "timing.lease_default", timing.lease_default_ms)
+    return LeaseBudget(
+        election_min_ms=timing.election_min_ms,
+        election_ms=default.renewed_ms,
+        heartbeat_ms=timing.heartbeat_ms,
+        drift_ppm=timing.max_clock_drift_ppm,
+    )
+
+
 def _node_constraints(config: Config, latencies: Latencies) -> list[Constraint]:
     """The constraints on the nodes' own timing, which apply to every lease."""
     timing = config.timing
@@ -217,6 +230,7 @@ class _LeaseTiming:
         self.process_died_ms = trip_ms + 3 * self._commit_ms
         # If no connection closes, the election timeout has to pass first.
         self.host_died_ms = config.timing.election_max_ms + self.process_died_ms
+        self.renewed_ms = self.host_died_ms + self._ack_ms
         self._step_ms = stall_step_ms(self._expiry_ms)
 
     @property

@@ -13,7 +13,7 @@ Timestamps of different machines are never compared.
 """
 
 from collections import deque
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import TypeVar
 
@@ -160,15 +160,14 @@ class LeaseClock:
         self._waits.clear()
         self._other_waits.clear()
 
-    def due(self, skipped: Container[Handle] = ()) -> list[tuple[Handle, LogIndex]]:
+    def due(self) -> list[tuple[Handle, LogIndex]]:
         """The sessions whose lease has expired, each with the log index of its latest renewal."""
         expired: list[tuple[Handle, LogIndex]] = []
         for wait_ms, queue in self._waits.items():
             for handle, (held_ms, index) in queue.items():
                 if held_ms + wait_ms > self.now_ms:
                     break
-                if handle not in skipped:
-                    expired.append((handle, index))
+                expired.append((handle, index))
         return expired
 
     def next_due_ms(self, after_ms: int) -> MonoMs | None:

@@ -11,7 +11,7 @@ from typing import Self
 
 from coord.config.document import ConfigFile
 from coord.config.schema import Config, WebAuth
-from coord.config.timing import append_period_ms
+from coord.config.timing import append_period_ms, lease_budget
 from coord.core.ids import NodeName
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.receipts import KEY_BYTES
@@ -309,6 +309,7 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
             election_min_ms=config.timing.election_min_ms,
             election_max_ms=config.timing.election_max_ms,
             append_period_ms=append_period_ms(config.timing),
+            configured_budget=lease_budget(config),
             fsync=config.storage.fsync,
         ),
     )

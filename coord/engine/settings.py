@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from coord.core.lease_budget import LeaseBudget
 from coord.errors import ConfigError
 
 FREE_BYTES_MIN = 64 << 20
@@ -31,6 +32,15 @@ class EngineSettings:
     """Below this much free space a disk counts as low; see `DiskGrade`."""
     fsync: bool = True
     """False: a power loss may lose acknowledged entries. For tests and throw-away clusters."""
+    configured_budget: LeaseBudget | None = None
+    """None: three append periods are assumed for an election and a renewal."""
+
+    @property
+    def lease_budget(self) -> LeaseBudget:
+        return self.configured_budget or LeaseBudget(
+            election_min_ms=self.election_min_ms,
+            election_ms=self.election_max_ms + 3 * self.append_period_ms,
+        )
 
     def __post_init__(self) -> None:
         if not 3 * self.append_period_ms < self.election_min_ms < self.election_max_ms:

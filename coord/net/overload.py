@@ -5,7 +5,7 @@ A late loop with few members is not overloaded in this sense: fewer heartbeats w
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Hashable
+from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import exp, inf
 from typing import Final
@@ -25,8 +25,8 @@ SMOOTHING_S: Final = 0.4
 OWN_SHARE_MIN: Final = 0.08
 """Of a loop's time. Timers and answers are about two fifths of all that its members do."""
 ADMIT_GAP_S: Final = 0.01
-ADMIT_GAP_MAX_S: Final = 1.0
-"""Even an overloaded loop admits a member this often, because its group may have no other."""
+STANDBY_GAP_S: Final = 1.0
+"""Even an overloaded loop admits a standby this often, so that groups regain their redundancy."""
 
 
 class LoadMeter:
@@ -36,9 +36,11 @@ class LoadMeter:
         self._loop = loop
         self._streams: set[Hashable] = set()
         self._since_s = self._crowded_until_s = self._busy_until_s = -inf
-        self._spare_s = -inf
+        self._spare_s = self._admitted_s = -inf
         self.crowded = False
         """Whether the loop has had many streams lately."""
+        self.busy = False
+        """Whether it is nearly overloaded, or was so a moment ago. It implies `crowded`."""
         self.late_s = 0.0
         """How late the loop runs a timer, as a moving average."""
         self.handled_s = self._own_share = 0.0
@@ -61,11 +63,6 @@ class LoadMeter:
         """Whether it is late, and not because of the application's own work."""
         return self.late_s > LATE_S and self._own_share > OWN_SHARE_MIN
 
-    @property
-    def busy(self) -> bool:
-        """Whether it is nearly overloaded, or was so a moment ago."""
-        return self.crowded and asyncio.get_running_loop().time() < self._busy_until_s
-
     def count(self, stream: Hashable) -> None:
         """A heartbeat or an acknowledgement has arrived on this stream."""
         now_s = asyncio.get_running_loop().time()
@@ -82,18 +79,23 @@ class LoadMeter:
         if not self.crowded:
             self._probe(now_s)
 
-    async def admit(self) -> None:
-        """Waits until there is room for one more member. Callers take turns, so that the load of
-        each shows before many more have followed. They must bound their own number."""
+    async def admit(self, can_wait: Callable[[], bool] = lambda: False) -> None:
+        """Spaces new sessions by a few turns of the loop, so that the load of each shows before
+        many more have followed. In overload, one that `can_wait` lets the others pass. Callers must
+        bound their own number."""
         loop = asyncio.get_running_loop()
         self.count(object())  # Perhaps all members have lost their sessions.
-        if self.crowded:
+        while self.crowded:
             async with self._turns:
-                end_s = loop.time() + ADMIT_GAP_MAX_S
                 self.keep_measuring()
-                await asyncio.sleep(ADMIT_GAP_S + 2 * self.late_s)
-                while self.overloaded and loop.time() < end_s:  # noqa: ASYNC110
-                    await asyncio.sleep(PROBE_S)
+                is_full = self.overloaded and loop.time() < self._admitted_s + STANDBY_GAP_S
+                if not (is_full and can_wait()):
+                    # Far behind, a new primary would only lose its role again.
+                    turns = 2 * max(1, self.late_s / LATE_S)
+                    await asyncio.sleep(ADMIT_GAP_S + turns * self.late_s)
+                    self._admitted_s = loop.time()
+                    return
+            await asyncio.sleep(STANDBY_GAP_S / 2)
 
     @asynccontextmanager
     async def connecting(self, wait_s: float) -> AsyncIterator[None]:
@@ -144,6 +146,7 @@ class LoadMeter:
             loop.call_later(PROBE_S, self._probe, now_s + PROBE_S)
         else:
             self.late_s = 0.0
+        self.busy = self.crowded and now_s < self._busy_until_s
 
 
 _meters: WeakValueDictionary[int, LoadMeter] = WeakValueDictionary()

@@ -538,7 +538,6 @@ class Leader:
             opened_ms=self._opened_ms,
             wall_ms=self._clock.now_ms(),
             timeline=self._clock.timeline,
-            busy=self.busy,
         )
 
     def propose_due(self, state: State, now_ms: int) -> None:
@@ -569,7 +568,7 @@ class Leader:
             self._retry_ms = 0
         if self.phase is LeaderPhase.COMMITTING:
             self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
-        expires = bool(self.planner.expired(self._leases))
+        expires = bool(self._leases.due())
         if self._batch and (now_ms >= self._batch_due_ms or expires):
             self._propose_renewals(state, now_ms)
         if self.phase is not LeaderPhase.ACTIVE:

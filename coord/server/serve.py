@@ -13,6 +13,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.schema import Config
+from coord.config.timing import lease_budget
 from coord.interfaces import Clock, RandomSource
 from coord.limits.descriptors import API_MAX
 from coord.net.grpc_events import stop_server
@@ -128,6 +129,7 @@ async def start_server(
         heartbeat_ms=heartbeat_ms,
         waiting_max=waiting_max,
         acks=acks,
+        reserve_ms=lease_budget(config).reserve_ms if config else None,
         admission=admission,
         renewals=renewals,
     )

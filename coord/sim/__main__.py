@@ -61,6 +61,11 @@ def build_parser() -> argparse.ArgumentParser:
         "mutants of failsafe mode in these same runs",
     )
     kind.add_argument(
+        "--overload",
+        action="store_true",
+        help="give the nodes many members and too little CPU",
+    )
+    kind.add_argument(
         "--minority",
         action="store_true",
         help="trouble only a minority of nodes, with slow, hung and full disks, slow links and "
@@ -100,7 +105,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = build_parser().parse_args(arguments)
     if args.mutants is not None:
         return _run_mutants(args)
-    campaign = Campaign(args.config, args.failsafe, args.minority, args.locks)
+    campaign = Campaign(args.config, args.failsafe, args.minority, args.locks, args.overload)
     try:
         campaign.options("1")
     except ConfigError as error:
@@ -204,7 +209,7 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResu
     command = f"{COMMAND} --from {result.seed} --seeds 1"
     if args.config:
         command += f" --config {args.config}"
-    for kind in ("failsafe", "minority", "locks"):
+    for kind in ("failsafe", "minority", "locks", "overload"):
         if getattr(args, kind):
             command += f" --{kind}"
     if args.shrink and args.faults is None:

@@ -9,6 +9,7 @@ from threading import Event, Semaphore
 from traceback import format_exc
 
 from coord.config import load
+from coord.sim.checks.overload import overload_options
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, maybe_trouble_minority, options_from_config
@@ -31,12 +32,16 @@ class Campaign:
     """Only the phase with trouble in a minority of nodes."""
     locks: bool = False
     """Only runs with `GroupOptions.locks`."""
+    overload: bool = False
+    """Only runs whose nodes are short of CPU."""
 
     def options(self, seed: str) -> Options | None:
         if self.failsafe:
             return failsafe_options(seed)
         if self.minority:
             return minority_options(seed)
+        if self.overload:
+            return overload_options(seed)
         if self.locks:
             return lock_options(seed)
         if self.config is None:

@@ -112,6 +112,8 @@ class Options:
     """The run ends with a rollback of all nodes (`checks.rollback`)."""
     slow_transfer: bool = False
     """That phase ends with a large snapshot over a slow link."""
+    overload: str = ""
+    """The nodes have limited CPU, and the run ends with this one of `checks.overload`."""
     clock_rounds: int = 0
     """The rounds of `check_clocks`, which follows that phase."""
 

@@ -9,12 +9,14 @@ from coord.node.leader import LeaderPhase
 from coord.sim.checks.clocks import check_clocks
 from coord.sim.checks.minority import MinorityPhase
 from coord.sim.checks.outage import check_outage
+from coord.sim.checks.overload import OVERLOADS
 from coord.sim.checks.rollback import check_rollback
 from coord.sim.checks.safety import SafetyChecker
 from coord.sim.checks.stability import check_stability
 from coord.sim.checks.transfer import check_transfer
 from coord.sim.cluster.agent import SimAgent
 from coord.sim.cluster.bindings import bind_to_simulator
+from coord.sim.cluster.cpu import LimitedNode
 from coord.sim.cluster.links import SimLinks
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
@@ -174,7 +176,7 @@ class Simulation:
         if trace is not None:
             self.checker.trace = self.trace
         self.nodes = [
-            SimNode(
+            (LimitedNode if self.options.overload else SimNode)(
                 name,
                 self.world,
                 self.network,
@@ -293,6 +295,10 @@ class Simulation:
                 result.liveness_failures, result.healthy_primary_s = self._check_minority()
             if self.options.rollback and not (violations or result.liveness_failures):
                 result.liveness_failures = self._check_rollback()
+            if self.options.overload and not (violations or result.liveness_failures):
+                self.trace(f"overload: {self.options.overload}")
+                self.faults += 1
+                result.liveness_failures = OVERLOADS[self.options.overload](self)
             if self.options.clock_rounds and not (violations or result.liveness_failures):
                 result.liveness_failures = self._check_clocks()
         result.virtual_s = self.world.now_us / SECOND

@@ -1,12 +1,11 @@
 """What a member sends in overload, at a lease of 3 s."""
 
-import heapq
-import random
-
 import pytest
 
 from coord.client.session import Demote, LeaseTracker, SendHeartbeat, SendReleased
 from tests.support.client.trackers import S1, only, primary, sequence, standby
+
+RESERVE_MS = 1150
 
 
 def next_heartbeat(tracker):
@@ -18,12 +17,12 @@ def next_heartbeat(tracker):
 def overloaded(tracker):
     """Its last heartbeat was sent at 1000 ms, and answered at once."""
     tracker.acked(1000, S1, sequence(tracker.tick(1000)))
-    tracker.set_overloaded(True)
+    tracker.set_overloaded(True, RESERVE_MS)
     return tracker
 
 
 @pytest.mark.parametrize(
-    ("member", "least", "most"), [(primary, 1250, 1750), (standby, 2000, 2000)]
+    ("member", "least", "most"), [(primary, 1450, 1500), (standby, 2000, 2000)]
 )
 def test_a_member_renews_less_often_only_while_the_overload_lasts(member, least, most):
     tracker = overloaded(member(0))
@@ -39,13 +38,12 @@ def test_an_urgent_heartbeat_does_not_wait(event):
     assert only(SendHeartbeat, getattr(overloaded(primary(0)), event)(2200))
 
 
-def test_a_member_that_loses_its_lease_all_the_same_is_silent_until_its_session_ends():
+def test_a_member_that_loses_its_lease_all_the_same_releases_its_slot_at_once():
     tracker = overloaded(primary(0))
     next_heartbeat(tracker)
     [lost] = actions = tracker.tick(3970)
     assert only(Demote, actions)
-    assert not only(SendReleased, tracker.stopped(3970, lost.slot, lost.term))
-    assert next_heartbeat(tracker)[0] == 9970
+    assert only(SendReleased, tracker.stopped(3970, lost.slot, lost.term))
 
 
 @pytest.mark.parametrize(("margin", "delay"), [(0, 600), (0, 1400), (750, 500), (750, 1000)])
@@ -54,7 +52,7 @@ def test_answers_that_are_late_but_steady_cost_no_primary_its_work(margin, delay
     tracker.add_stop_margin(lambda: margin)
     opened = tracker.opened(0, session, lease_ms=3000, heartbeat_ms=1000, drift_ppm=10_000)
     tracker.acked(0, session, sequence(opened))
-    tracker.set_overloaded(True)
+    tracker.set_overloaded(True, RESERVE_MS)
     now, sent = 0, sequence(tracker.roles(0, session, 1, {0: 1}))
     for _ in range(10):
         now += delay
@@ -63,43 +61,16 @@ def test_answers_that_are_late_but_steady_cost_no_primary_its_work(margin, delay
         now, sent = (now, at_once[0].sequence) if at_once else next_heartbeat(tracker)
 
 
-def test_a_lease_that_an_outage_has_ended_causes_no_silence():
+@pytest.mark.parametrize(
+    ("reserve", "margin", "answer", "interval"),
+    [(1150, 0, 500, 1320), (1150, 750, 0, 1070), (1150, 750, 500, 1000), (None, 0, 0, 1000)],
+)
+def test_a_primary_leaves_time_for_an_election(reserve, margin, answer, interval):
     tracker = primary(0)
-    tracker.tick(1000)
-    tracker.set_overloaded(True)
-    [lost] = only(Demote, tracker.tick(3000))
-    assert only(SendReleased, tracker.stopped(3000, lost.slot, lost.term))
-
-
-def keep_their_role(members, per_second, *, told):
-    """A minute of primaries whose node answers this many heartbeats a second, in order. Those that
-    lose their role are not admitted again."""
-    rng, events, free_at, trackers = random.Random(1), [], 0, []
-    for number in range(members):
-        tracker, session, now = LeaseTracker(), rng.randbytes(16), rng.randrange(1000)
-        opened = tracker.opened(now, session, lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
-        tracker.acked(now, session, sequence(opened))
-        tracker.acked(now, session, sequence(tracker.roles(now, session, 1, {0: 1})))
-        trackers.append(tracker)
-        heapq.heappush(events, (tracker.wake_at(), number, 0))
-    while events and events[0][0] < 60_000:
-        now, number, answer = heapq.heappop(events)
-        tracker = trackers[number]
-        if tracker.is_primary(0, now) and (answer or now == tracker.wake_at()):
-            tracker.set_overloaded(told and free_at > now + 200)
-            actions = tracker.acked(now, tracker.session, answer) if answer else tracker.tick(now)
-            for heartbeat in only(SendHeartbeat, actions):
-                free_at = max(free_at, now) + 1000 // per_second
-                heapq.heappush(events, (free_at, number, heartbeat.sequence))
-            if (wake_at := tracker.wake_at()) is not None:
-                heapq.heappush(events, (wake_at, number, 0))
-    return sum(tracker.is_primary(0, 60_000) for tracker in trackers)
-
-
-def test_primaries_keep_their_roles_as_far_as_the_capacity_allows():
-    assert keep_their_role(75, 50, told=False) == 0
-    assert keep_their_role(75, 50, told=True) == 75
-    assert keep_their_role(100, 50, told=True) >= 33
+    tracker.add_stop_margin(lambda: margin)
+    tracker.acked(1000 + answer, S1, sequence(tracker.tick(1000)))
+    tracker.set_overloaded(True, reserve)
+    assert next_heartbeat(tracker)[0] == 1000 + interval
 
 
 def test_a_heartbeat_that_went_to_a_failed_node_does_not_hold_back_the_next():

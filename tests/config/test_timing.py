@@ -159,3 +159,12 @@ def test_the_leaders_heartbeats_use_only_spare_time(election_ms, fsync_ms, perio
     assert (
         timing.append_period_ms(Timing(election_min_ms=election_ms, assumed=assumed)) == period_ms
     )
+
+
+@pytest.mark.parametrize(
+    ("lease_ms", "heartbeat_ms", "total_ms", "backoff_ms"),
+    [(3000, 0, 1425, 600), (3000, 1400, 1025, 512), (2000, 0, 769, 384), (1000, 0, 112, 112)],
+)
+def test_the_budget_is_what_an_election_leaves(lease_ms, heartbeat_ms, total_ms, backoff_ms):
+    budget = timing.lease_budget(replace(SAMPLE, timing=Timing(heartbeat_ms=heartbeat_ms)))
+    assert (budget.total_ms(lease_ms), budget.backoff_ms(lease_ms)) == (total_ms, backoff_ms)

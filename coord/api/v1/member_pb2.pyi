@@ -205,14 +205,16 @@ class SlotTerm(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class Acks(_message.Message):
-    __slots__ = ("acks", "overloaded", "most_nodes_busy")
+    __slots__ = ("acks", "overloaded", "most_nodes_busy", "election_reserve")
     ACKS_FIELD_NUMBER: _ClassVar[int]
     OVERLOADED_FIELD_NUMBER: _ClassVar[int]
     MOST_NODES_BUSY_FIELD_NUMBER: _ClassVar[int]
+    ELECTION_RESERVE_FIELD_NUMBER: _ClassVar[int]
     acks: _containers.RepeatedCompositeFieldContainer[Ack]
     overloaded: bool
     most_nodes_busy: bool
-    def __init__(self, acks: _Optional[_Iterable[_Union[Ack, _Mapping]]] = ..., overloaded: bool = ..., most_nodes_busy: bool = ...) -> None: ...
+    election_reserve: _duration_pb2.Duration
+    def __init__(self, acks: _Optional[_Iterable[_Union[Ack, _Mapping]]] = ..., overloaded: bool = ..., most_nodes_busy: bool = ..., election_reserve: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("session_id", "sequence")

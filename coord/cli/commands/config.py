@@ -14,6 +14,7 @@ from coord.cli.output.render import GOOD, WARN, colorize, format_ms, pluralize, 
 from coord.cli.paths import STDIN, PathType
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import Config, TimingReport, analyze_timing, format_finding, load
+from coord.config.timing import lease_budget
 from coord.errors import ConfigError
 
 
@@ -62,7 +63,16 @@ def report_to_json(loaded: Config, report: TimingReport) -> dict[str, Any]:
         "delays": [asdict(bound) for bound in report.delays],
         "process_died_ms": report.process_died_ms,
         "host_died_ms": report.host_died_ms,
+        "budgets": _budgets(loaded, report),
     }
+
+
+def _budgets(loaded: Config, report: TimingReport) -> list[dict[str, int]]:
+    budget = lease_budget(loaded)
+    return [
+        {"lease_ms": ms, "budget_ms": budget.total_ms(ms), "backoff_ms": budget.backoff_ms(ms)}
+        for ms in sorted({bound.lease_ms for bound in report.delays})
+    ]
 
 
 def format_report(file: Path, loaded: Config, report: TimingReport) -> Iterator[str]:
@@ -103,4 +113,13 @@ def format_report(file: Path, loaded: Config, report: TimingReport) -> Iterator[
     yield (
         f"{report.process_died_ms} ms after its process exits, {report.host_died_ms} ms "
         f"after its machine stops responding."
+    )
+    yield ""
+    yield "Time that a lease has to spare for overload, after one election:"
+    yield from table(
+        [">LEASE", ">BUDGET", ">OF THAT, ELECTION BACKOFF"],
+        [
+            [format_ms(one["lease_ms"]), f"{one['budget_ms']} ms", f"{one['backoff_ms']} ms"]
+            for one in _budgets(loaded, report)
+        ],
     )

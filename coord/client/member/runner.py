@@ -511,7 +511,7 @@ class SessionRunner:
         self._streams.load.handled_s += thread_cpu_s() - started_s
 
     def _follow_load(self) -> None:
-        self.tracker.set_overloaded(self._streams.overloaded)
+        self.tracker.set_overloaded(self._streams.overloaded, self._streams.reserve_ms)
 
     def _ready(self, grant: Grant) -> None:
         self.changes.notify()

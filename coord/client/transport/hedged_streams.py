@@ -51,6 +51,8 @@ class HedgedStreams:
         self._partition_until_ms = MemberMs(0)
         self._closed = False
         self._overloaded_until_ms = 0
+        self.reserve_ms: int | None = None
+        """The `election_reserve` of the last acknowledgement on the main stream."""
         self.nodes_failing = False
         """Since the last acknowledgement, a node has said that it waits for the others, or the main
         stream has failed."""
@@ -221,6 +223,9 @@ class HedgedStreams:
             self._handle_answer(path, now)
         if kind == "acks" and path is paths.main:
             self._overloaded_until_ms = now + paths.lease_ms if response.acks.overloaded else 0
+            self.reserve_ms = None
+            if response.acks.overloaded:
+                self.reserve_ms = response.acks.election_reserve.ToMilliseconds() or None
             paths.most_nodes_busy = response.acks.most_nodes_busy
             paths.answer_ms = now - path.sent_ms
         self._on_message(response)

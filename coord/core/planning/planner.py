@@ -39,7 +39,6 @@ from coord.core.events import (
 )
 from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
-from coord.core.leases import LeaseClock
 from coord.core.levels import IDENTITY_LEVEL
 from coord.core.planning import downtime, moves, not_serving, routers
 from coord.core.planning.assignment import (
@@ -60,11 +59,6 @@ RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
 """New progress is evaluated after this delay, so that busy members cause few passes."""
-VACANCIES_PAUSE_MS = 1000
-"""The pace at which a busy leader ends the sessions of owners that have no successor. Each costs as
-much as several heartbeats, so one wave of expiries would otherwise cause the next."""
-OVERDUE_LEASES, OVERDUE_AT_ONCE = 15, 10
-"""Of those that have been silent for this many leases, it ends this many at each turn."""
 GROUPS_PER_PASS = 50
 """Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
 proposes the decisions."""
@@ -166,9 +160,6 @@ class Planner:
         self.router_reports = RouterReports()
         self.started_ms = MonoMs(0)
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
-        self._postponed: set[Handle] = set()
-        """Expired owners without a successor, which wait until `_expire_from_ms`."""
-        self._expire_from_ms = MonoMs(0)
         self._more_expired = False
         """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
@@ -220,8 +211,6 @@ class Planner:
                     if any(slot.not_serving for slot in group.slots):
                         self._dirty[name] = None
                 case Opened(session):
-                    if self._postponed and (group := view.state.groups.get(session.group)):
-                        self._postponed -= {slot.owner for slot in group.slots}
                     self.touch(session.group)
                 case Ended(session, _, _):
                     self.router_reports.forget_session(session.handle)
@@ -262,8 +251,7 @@ class Planner:
         """When `plan` must run next, even if no event occurs."""
         if self._dirty or self._more_expired:
             return MonoMs(0)
-        times = [at_ms for at_ms, _ in self._wakeups[:1]]
-        return min([*times, self._expire_from_ms] if self._postponed else times, default=None)
+        return self._wakeups[0][0] if self._wakeups else None
 
     # ---- decisions ----
 
@@ -322,10 +310,6 @@ class Planner:
         command = EndQuiet(at_ms=view.wall_ms, epoch=view.state.settings.epoch)
         return [Decision(command, message)] if over else []
 
-    def expired(self, leases: LeaseClock) -> list[tuple[Handle, LogIndex]]:
-        """The sessions that `plan` would consider ending now."""
-        return leases.due(self._postponed if leases.now_ms < self._expire_from_ms else ())
-
     def _plan_expiries(self, view: View) -> list[Decision]:
         """Ends the sessions whose lease has expired on this node's clock, and grants their
         slots."""
@@ -333,11 +317,7 @@ class Planner:
         by_group: dict[GroupName, list[tuple[Handle, LogIndex]]] = {}
         owners: dict[GroupName, set[Handle]] = {}
         standbys: list[Ending] = []
-        room = 0
-        if now_ms >= self._expire_from_ms:
-            self._postponed.clear()
-            room = OVERDUE_AT_ONCE
-        for handle, index in self.expired(view.leases):
+        for handle, index in view.leases.due():
             session = view.state.sessions[handle]
             name = session.group
             if view.state.groups[name].failsafe is not None:
@@ -356,13 +336,6 @@ class Planner:
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
-            if view.busy and _can_wait(view, due[0][0]):
-                if not room:
-                    self._postponed.update(handle for handle, _ in due)
-                    continue
-                overdue_ms = OVERDUE_LEASES * view.state.sessions[due[0][0]].ttl_ms
-                room = room - 1 if self._longest_silence_ms(view, due) >= overdue_ms else 0
-                self._expire_from_ms = MonoMs(now_ms + VACANCIES_PAUSE_MS)
             if len(decisions) >= GROUPS_PER_PASS:
                 self._more_expired = True
                 break
@@ -627,12 +600,3 @@ def _describe_grants(view: View, command: Transfer) -> str:
         parts.append(f"slot {grant.slot} to {session.member if session else 'its next session'}")
     more = f" and {len(command.grants) - 8} more" if len(command.grants) > 8 else ""
     return ", ".join(parts) + more
-
-
-def _can_wait(view: View, owner: Handle) -> bool:
-    """Whether nobody is known to wait for the end of this session."""
-    session, live = view.state.sessions[owner], view.state.sessions
-    others = (member.session for member in view.state.members[session.group].values())
-    return not session.lock and not any(
-        other in live and view.leases.left_ms(other) for other in others
-    )

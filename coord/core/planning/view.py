@@ -51,8 +51,6 @@ class View:
     wall_ms: WallMs = WallMs(0)
     """The cluster's time."""
     timeline: Timeline = WITHOUT_STEPS
-    busy: bool = False
-    """Whether the leader, or most nodes, can hardly keep up with the members."""
 
     def age_ms(self, at_ms: WallMs) -> int:
         return self.timeline.age_ms(at_ms, self.wall_ms)

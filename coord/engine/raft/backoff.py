@@ -17,14 +17,13 @@ from collections import deque
 from typing import NamedTuple
 
 from coord.core.ids import NodeName
+from coord.core.lease_budget import BACKOFF_TIMEOUTS
+from coord.core.leases import PPM
 from coord.engine.settings import EngineSettings
 from coord.interfaces import Clock
 
 DELAY_WINDOW_S = 30.0
 """A delay affects the backoff for this long."""
-MAX_EXTRA = 3
-"""The largest backoff, in shortest election timeouts. With the defaults the longest timeout is then
-1 s, after which a silent link is closed anyway."""
 REPORT_VALID_S = 3.0
 SAMPLES_MAX = 32
 """How many stalls, and how many delays, are kept."""
@@ -42,10 +41,11 @@ class Backoff:
         self.extra_s = 0.0
         """Added to the election timeout and to the check-quorum timeout."""
         self._settings = settings
+        self._budget = settings.lease_budget
         self._clock = clock
         self._timeout_s = settings.election_min_ms / 1000
         self._tick_s = self._timeout_s / 2
-        self.limit_s = MAX_EXTRA * self._timeout_s
+        self.limit_s = BACKOFF_TIMEOUTS * self._timeout_s
         self._ran_s: float | None = None
         self._stalls: deque[_Span] = deque(maxlen=SAMPLES_MAX)
         self._delays: deque[_Span] = deque(maxlen=SAMPLES_MAX)
@@ -63,14 +63,13 @@ class Backoff:
         if overloaded:
             self._overloaded[peer] = reports + 1, self._clock.engine_s()
 
-    def limit_for_lease(self, lease_ms: int | None) -> None:
-        """Limits the backoff so that a lease of this length outlasts the failover from a leader
-        that dies silently. A third of the lease may have passed since the last heartbeat, and three
-        append periods are left for the election and the renewal."""
-        self.limit_s = MAX_EXTRA * self._timeout_s
-        if lease_ms is not None:
-            needed_ms = self._settings.election_max_ms + 3 * self._settings.append_period_ms
-            self.limit_s = min(self.limit_s, max(0, lease_ms * 2 // 3 - needed_ms) / 1000)
+    def limit_for_lease(self, wait_ms: int | None) -> None:
+        """Keeps the backoff within the budget of the shortest lease. `wait_ms` is that lease plus
+        the drift, or None without sessions."""
+        self.limit_s = BACKOFF_TIMEOUTS * self._timeout_s
+        if wait_ms is not None:
+            lease_ms = wait_ms * PPM // (PPM + self._budget.drift_ppm)
+            self.limit_s = self._budget.backoff_ms(lease_ms) / 1000
 
     def due_s(self) -> float:
         """When `observe` must be called again, so that a longer gap proves a stall."""
@@ -125,7 +124,7 @@ class Backoff:
         if since_s is None:
             return
         now_s = self._clock.engine_s()
-        longest_s = self._settings.election_max_ms / 1000 + MAX_EXTRA * self._timeout_s
+        longest_s = self._settings.election_max_ms / 1000 + BACKOFF_TIMEOUTS * self._timeout_s
         if self._timeout_s < now_s - since_s <= longest_s:  # No backoff would cover a longer one.
             self._add_delay(now_s, now_s - since_s)
 
@@ -147,6 +146,6 @@ class Backoff:
         recent = (n for n, at_s in self._overloaded.values() if now_s < at_s + REPORT_VALID_S)
         reports = max(recent, default=0)
         self.overload_lasts = reports > 1
-        timeouts = MAX_EXTRA if self.overload_lasts else reports
+        timeouts = BACKOFF_TIMEOUTS if self.overload_lasts else reports
         self.overload_s = min(self.limit_s, timeouts * self._timeout_s)
         self.extra_s = max(self.extra_s, self.overload_s)

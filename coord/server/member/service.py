@@ -23,13 +23,13 @@ import grpc.aio
 from coord.api.v1 import failsafe_pb2, member_pb2, member_pb2_grpc
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
-from coord.engine.interface import DiskGrade
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.interfaces import Clock, RandomSource
 from coord.limits.logs import RateLimitedLog
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.server.member.decode import decode_report, decode_taken
+from coord.server.member.load import add_load, admit
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
 from coord.server.member.registry import SESSIONS_MAX, StreamRegistry
 from coord.server.member.roles import RoleEncoder
@@ -85,6 +85,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,
         acks: AckLatency | None = None,
+        reserve_ms: int | None = None,
     ) -> None:
         self._coordinator = coordinator
         self._admission = admission
@@ -95,6 +96,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._acks = acks or AckLatency(coordinator, clock)
         self._roles = RoleEncoder(coordinator, coordinator.timeout_factor)
         self._write_queue = WriteQueue()
+        self._reserve_ms = reserve_ms
         self._load = self._acks.load
         self._registry = StreamRegistry(coordinator)
         self._sessions = SessionCommands(coordinator, rng)
@@ -116,10 +118,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     def _add_load(self, acks: member_pb2.Acks) -> None:
         if self._load.busy:
             own, reports = self._coordinator.name, self._coordinator.nodes()
-            if any(one.node == own and one.disk_grade == DiskGrade.SLOW for one in reports):
-                return  # Its members need all of their time, and are better off at another node.
-            busy = sum(report.busy_with_members or report.node == own for report in reports)
-            acks.overloaded, acks.most_nodes_busy = self._load.overloaded, 2 * busy > len(reports)
+            add_load(acks, self._load, own, reports, self._reserve_ms)
 
     def redirect(self, endpoints: Sequence[str]) -> None:
         """Asks every connected member to reconnect to one of `endpoints`."""
@@ -370,8 +369,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     # ---- opens, releases and closes ----
 
     async def _open(self, request: member_pb2.Open, outbox: Outbox) -> None:
-        if request.resume_token:  # A first join does not wait, because its caller would give up.
-            await self._load.admit()
+        await admit(request, self._load, lambda: self._coordinator.state)
         try:
             opened = await self._sessions.open(request, OPEN_TIMEOUT_MS)
             if outbox not in self._streams:

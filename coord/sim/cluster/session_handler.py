@@ -5,6 +5,7 @@ Requests are parsed and responses are built by the server's own functions.
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import cast
 
 from coord.api.v1 import failsafe_pb2, member_pb2
@@ -20,6 +21,7 @@ from coord.errors import (
     error_from_name,
 )
 from coord.node.interface import Coordinator, MemberStream
+from coord.server.member import load
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
@@ -30,6 +32,7 @@ from coord.server.member.repeated_opens import (
 )
 from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.member.sessions import handover_command, with_holder, with_lease
+from coord.sim.cluster.cpu import RESPONSE_COST, LimitedNode
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
@@ -53,7 +56,7 @@ class SessionHandler(MemberStream):
         self._node = node
         self._rng = rng
         self._on_ack = on_ack
-        self._send = send
+        self._deliver = send
         self._roles = RoleEncoder(cast(Coordinator, node.replica))  # It reads only `state`.
         self._expected: set[SessionId] = set()
         self._received: dict[SessionId, int] = {}
@@ -68,8 +71,12 @@ class SessionHandler(MemberStream):
         handles = self._node.replica.state.handles
         match request.WhichOneof("kind"):
             case "beats":
+                if isinstance(self._node, LimitedNode):
+                    self._node.load.count(self)
                 for heartbeat in request.beats.beats:
                     self._heartbeat(heartbeat)
+            case "open" if isinstance(self._node, LimitedNode):
+                self._node.loop.spawn(self._open_in_turn(self._node, request.open))
             case "open":
                 self._open(request.open)
             case "released" if handle := handles.get(SessionId(request.released.session_id)):
@@ -135,6 +142,10 @@ class SessionHandler(MemberStream):
         request_id = f"member/{self._rng.token(12).hex()}"
         self._node.submit(replace(command, request_id=request_id))
 
+    async def _open_in_turn(self, node: LimitedNode, request: member_pb2.Open) -> None:
+        await load.admit(request, node.load, lambda: node.replica.state)
+        self._open(request)
+
     def _open(self, request: member_pb2.Open) -> None:
         opening = opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
         command = Open(request_id=request_prefix(opening) + request.request_id, opening=opening)
@@ -181,6 +192,15 @@ class SessionHandler(MemberStream):
         return None
 
     # ---- responses ----
+
+    def _send(self, response: Response) -> None:
+        if not isinstance(node := self._node, LimitedNode):
+            self._deliver(response)
+            return
+        if response.HasField("acks") and node.load.busy:
+            reports = list(node.reports.values())
+            load.add_load(response.acks, node.load, node.name, reports, node.reserve_ms)
+        node.loop.spend(RESPONSE_COST, partial(self._deliver, response))
 
     def opened(self, session: Session) -> None:
         if session.id in self._expected:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from coord.sim.checks.overload import overload_options
 from coord.sim.directed import DirectedRun
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
@@ -60,11 +61,15 @@ class Mutant:
     troubles: tuple[str, ...] = ()
     slow_transfer: bool = False
     """With either, use a run of a `--minority` campaign that has only these. `nodes` applies."""
+    overload: str = ""
+    """Use this run of an `--overload` campaign. No other field applies."""
     clock_lease_ms: int = 0
     """Use only the phase with disturbed clocks, at this lease. `agents` applies."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
+        if self.overload:
+            return overload_options(seed, self.overload)
         if self.failsafe:
             return self._failsafe_options(seed)
         if self.clock_lease_ms:

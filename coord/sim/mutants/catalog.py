@@ -24,6 +24,7 @@ from coord.sim.mutants import (
     member,
     minority,
     node,
+    overload,
     raft,
     settings,
 )
@@ -38,7 +39,7 @@ OUTDATED = re.compile(r"\b(AttributeError|NameError|TypeError): ")
 """A mutant that uses an outdated name or signature crashes. That must not count as detection."""
 
 
-MODULES = (host, member, core, node, clusters, raft, settings, failsafe, clocks, minority)
+MODULES = (host, member, core, node, clusters, raft, settings, failsafe, clocks, minority, overload)
 
 
 def mutants_in(*modules: ModuleType) -> list[Mutant]:

@@ -388,35 +388,3 @@ def test_an_unchanged_group_is_not_checked(cluster, monkeypatch):
     cluster.planner.touch(GroupName("g7"))
     cluster.run_planner()
     assert planned == ["g7"]
-
-
-@pytest.mark.parametrize("busy", [False, True])
-def test_a_busy_leader_spreads_only_the_expiries_that_no_successor_waits_for(cluster, busy):
-    for number in range(60):
-        cluster.group = f"alone-{number}"
-        cluster.create(cluster.group)
-        cluster.join("a")
-    cluster.group = "payments"
-    pair_with(cluster)
-    cluster.busy = busy
-    cluster.advance_ms(1100, alive=["b"])
-    assert cluster.primary() == "b"
-    cluster.advance_ms(2500, alive=["b"])
-    assert len(cluster.state.sessions) == (58 if busy else 1)
-    cluster.advance_ms(13_000, alive=["b"])
-    assert (len(cluster.state.sessions) > 10) == busy
-    cluster.advance_ms(4000, alive=["b"])
-    assert len(cluster.state.sessions) == 1
-
-
-def test_a_member_that_joins_does_not_wait_for_the_turn_of_an_expired_primary(cluster):
-    for number in range(3):
-        cluster.group = f"alone-{number}"
-        cluster.create(cluster.group)
-        cluster.join("a")
-    cluster.busy = True
-    cluster.advance_ms(1100, alive=[])
-    assert cluster.primary() == "a"
-    cluster.join("b")
-    cluster.advance_ms(10, alive=["b"])
-    assert cluster.primary() == "b"

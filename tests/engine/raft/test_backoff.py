@@ -147,7 +147,7 @@ def test_machines_that_die_silently_cause_no_backoff(seed):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
-    ("lease_ms", "backoff_ms"), [(None, 600), (3000, 600), (1000, 116), (500, 0)]
+    ("lease_ms", "backoff_ms"), [(None, 600), (3000, 600), (1000, 117), (500, 0)]
 )
 def test_the_backoff_is_bounded_and_fits_the_shortest_lease(seed, lease_ms, backoff_ms):
     cluster = settled(seed)

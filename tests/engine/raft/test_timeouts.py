@@ -94,7 +94,7 @@ def test_a_silence_counts_once_and_not_across_a_new_connection(node):
     assert node.stall(0) == 0
 
 
-@pytest.mark.parametrize(("lease_ms", "extra_s"), [(None, 6), (60_000, 6), (9001, 0.5), (3000, 0)])
+@pytest.mark.parametrize(("lease_ms", "extra_s"), [(None, 6), (60_000, 6), (9000, 0.5), (3000, 0)])
 def test_the_backoff_leaves_time_to_renew_the_shortest_lease(node, lease_ms, extra_s):
     node.backoff.limit_for_lease(1)
     node.backoff.limit_for_lease(lease_ms)

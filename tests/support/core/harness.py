@@ -32,7 +32,6 @@ class Harness:
     group = GroupName("payments")
 
     def __init__(self) -> None:
-        self.busy = False
         self.state = State()
         self.index = 0
         self.clock_ms = 0
@@ -151,7 +150,6 @@ class Harness:
             vacant_ms=self.planner.vacant_ms,
             former_since_ms=self.planner.former_since_ms,
             opened_ms=self.opened_ms,
-            busy=self.busy,
             wall_ms=WallMs(1_700_000_000_000 + self.clock_ms),
         )
 
