@@ -43,6 +43,7 @@ class ClusterCode:
 
     STALE = Code("The answer may be out of date. It comes first, also in each group.")
     ROLLED_BACK = Code("All nodes were rolled back to an old copy in the last day.")
+    UNKNOWN_CHANGE = Code("A client has seen a test copy, or changes that all nodes have lost.")
     NO_MAJORITY = Code("No majority of the nodes answers.")
     EVEN_VOTERS = Code("The number of voting nodes is even.")
     NODE_FIRST_START = Code("A new node waits for the others to connect.")

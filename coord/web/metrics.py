@@ -83,6 +83,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         "How far this node's wall clock is ahead of the cluster's time; negative: behind.",
         (),
     ),
+    "coord_unknown_changes_total": (
+        "Receipts for changes that the cluster lacks, which caused the warning `unknown_change`.",
+        (),
+    ),
     "coord_diverged_nodes": ("Nodes whose state or log differs from the others'.", ()),
     "coord_temporary_groups": (
         "Groups that locks have created and still use. They have no series of their own.",
@@ -474,6 +478,7 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
             yield "coord_certificate_reload_failed", (), bool(report.certificate_problem)
             for kind, end_s in sorted(report.certificates_expire_s.items()):
                 yield "coord_certificate_expiry_timestamp_seconds", (kind,), end_s
+            yield "coord_unknown_changes_total", (), report.receipts_ignored
             yield "coord_diverged_nodes", (), len(report.divergences)
     for one in client_certificates(coordinator):
         labels = (one.name, one.host, one.kind)

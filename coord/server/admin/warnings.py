@@ -277,7 +277,9 @@ def describe_rollback(state: State, age_ms: Callable[[WallMs], int]) -> str:
         return ""
     return (
         f"all nodes were rolled back to an old copy of their data ({record.outcome}). The changes "
-        f"since that copy are lost. As after a restore, new terms are above all earlier ones"
+        f"since that copy are lost. As after a restore, new terms are above all earlier ones. "
+        "If the client has instead used a test copy that the nodes cannot tell from themselves, "
+        "nothing is lost"
     )
 
 

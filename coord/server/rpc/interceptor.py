@@ -32,6 +32,7 @@ from coord.node.receipts import Shown
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import (
     CALLER,
+    ROLE_PERMISSIONS,
     RPC_PERMISSIONS,
     Authorizer,
     Caller,
@@ -239,9 +240,11 @@ class Interceptor:
         return caller.identity or context.peer()
 
     def _examine_receipt(self, receipt: bytes, context: Context) -> None:
+        """The role counts and not the rpc, because a member's first call is a read too."""
         caller, host = CALLER.get(), peer_host(context)
         client = f"'{caller.identity}' at {host}" if caller.identity else host
-        self._coordinator.examine_receipt(Shown(receipt, client))
+        read_only = ROLE_PERMISSIONS[caller.role] == {Permission.READ}
+        self._coordinator.examine_receipt(Shown(receipt, client, read_only))
 
     def _check_cluster(self, context: Context) -> bool:
         return check_named(context.invocation_metadata() or (), self._coordinator.state.settings)

@@ -5,17 +5,21 @@ from dataclasses import replace
 import pytest
 
 from coord.core import receipts
-from coord.core.commands import CheckReceipt, EndQuiet, RaiseLevel
-from coord.core.fsm.restore import epoch_at, restore_state
-from coord.core.identity import EPOCH_START_MS
+from coord.core.commands import CheckReceipt, EndQuiet, RaiseLevel, SetAddresses
+from coord.core.fsm.restore import EPOCH_MAX, epoch_at, restore_state
+from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import UNKNOWN_HEIRS
 from coord.node.receipts import (
     RESEND_MS,
     UNMATCHED_MAX,
+    WARNING_MS,
+    WARNINGS_MAX,
     Receipts,
     Shown,
+    receipt_warnings,
 )
+from coord.store.v1.peer_pb2 import NodeReport
 from coord.wire.states import decode_state, encode_state
 from tests.support.core.harness import Harness, set_heirs
 
@@ -81,7 +85,7 @@ def test_stale_standbys_and_primaries_in_failsafe_mode_are_treated_as_after_a_re
     assert old.state.groups["safe"].failsafe.former_wait_ms > 600_000
 
 
-@pytest.mark.parametrize("at_ms", [0, NOW_MS, 1 << 60])
+@pytest.mark.parametrize("at_ms", [0, NOW_MS, EPOCH_START_MS + EPOCH_MAX * EPOCH_MS, 1 << 60])
 def test_a_repeated_rollback_continues_above_the_first_whatever_the_clock(pair, at_ms):
     first, second = copy_of(pair), copy_of(pair)
     early = grant(pair, "lost")
@@ -137,3 +141,153 @@ def test_a_starting_node_keeps_receipts_until_it_has_the_key(pair):
     assert len(node.unmatched) == UNMATCHED_MAX
     assert node.due(starting, 0) is None
     assert node.due(old, 0) == lost
+
+
+def test_a_higher_term_is_proof_even_after_its_mark_is_gone(pair, monkeypatch):
+    monkeypatch.setattr(receipts, "MARKS_KEPT", 2)
+    old, receipt = copy_of(pair), grant(pair, "lost")
+    for _ in range(10):
+        old.apply(EndQuiet())
+    assert recovers(old, receipt)
+
+
+def test_the_oldest_mark_shows_that_an_earlier_entry_had_another_time(pair, monkeypatch):
+    monkeypatch.setattr(receipts, "MARKS_KEPT", 2)
+    old = copy_of(pair)
+    for at_ms in (1, 3):
+        pair.apply(EndQuiet(at_ms=at_ms))
+    for at_ms in (2, 3, 4):
+        old.apply(EndQuiet(at_ms=at_ms))
+    assert recovers(old, receipts.issue(pair.state))
+
+
+def test_a_client_keeps_its_proof_while_a_node_issues_nothing(pair):
+    assert receipts.choose(kept := grant(pair, "lost"), b"") == kept
+
+
+# ---- test copies ----
+
+
+def run_at(cluster, steps):
+    """Each word is one record of the addresses, with a letter for each node."""
+    for addresses in steps.split():
+        cluster.apply(SetAddresses(running=tuple(addresses[:2]), configured=tuple(addresses[2:])))
+    return cluster
+
+
+def warnings(node, state, now_ms=0):
+    node.add_to_report(report := NodeReport(), state, now_ms)
+    return [one.message for one in receipt_warnings([report, report])]
+
+
+@pytest.mark.parametrize(
+    ("before", "issuer", "receiver", "is_rollback"),
+    [
+        pytest.param("abc", "xyz", "", False, id="copy"),
+        pytest.param("abc", "xyc", "", False, id="copy of two nodes"),
+        pytest.param("abc def", "xyz", "", False, id="copy after a move"),
+        pytest.param("abc", "xyz", "def", False, id="copy before a move"),
+        pytest.param("abc def", "abc", "", False, id="copy on the former hosts"),
+        pytest.param("abc", "", "xyz", True, id="onto new addresses"),
+        pytest.param("abc def", "", "xyz", True, id="onto new addresses after a move"),
+        pytest.param("abc", "xbc xyc zyx", "", True, id="across replacements"),
+        pytest.param("abc", "xyz", "yzx", True, id="across a move, without its leader"),
+        pytest.param("", "abc", "xyz", True, id="across the upgrade"),
+    ],
+)
+def test_addresses_tell_a_copy_from_a_rollback(pair, before, issuer, receiver, is_rollback):
+    other = run_at(copy_of(run_at(pair, before)), issuer)
+    assert copy_of(other).state == other.state
+    assert recovers(run_at(pair, receiver), grant(other, "lost")) == is_rollback
+
+
+def test_the_first_site_issues_the_receipts_of_release_0_3_0(pair):
+    state = replace(run_at(pair, "abc").state, marks=bytes(range(16)), highest_term=7)
+    state.settings = replace(state.settings, lease_max_ms=60_000)
+    assert receipts.issue(state).hex() == (
+        "1e5713ad0000000000000007000102030405060708090a0b0c0d0e0f000000000000ea60"
+        "3b4b7016286777105e18d5591636d15e"
+    )
+
+
+def test_a_copys_receipt_cannot_be_relabelled_and_gives_way_to_a_lower_one(pair):
+    own = receipts.issue(run_at(pair, "abc").state)
+    foreign = grant(run_at(copy_of(pair), "xyz"), "trial")
+    assert not recovers(pair, own[:4] + foreign[4:])
+    assert (receipts.choose(foreign, own), receipts.choose(own, foreign)) == (own, foreign)
+
+
+def test_a_restored_cluster_is_at_its_first_site(pair):
+    restored = restore_state(run_at(pair, "abc xyz").state, "restored", 7)
+    assert restored.addresses == restored.sites == ()
+
+
+@pytest.mark.parametrize(("move", "why"), [("", "may only read"), ("xyz", "other addresses")])
+def test_a_receipt_that_proves_nothing_causes_a_warning_for_a_while(pair, move, why):
+    node, state = Receipts("a"), run_at(pair, "abc").state
+    shown = Shown(grant(run_at(copy_of(pair), move), "trial"), "intern", read_only=not move)
+    assert node.examine(state, shown, 0)
+    assert (node.due(state, 0), node.issue(state)) == (None, receipts.issue(state))
+    token = node.barrier_due(state)
+    node.on_barrier(state, [token + 1], 0)
+    assert not warnings(node, state)
+    node.on_barrier(state, [token], 0)
+    assert not node.unmatched
+    assert not node.examine(state, shown, 1)
+    (warning,) = warnings(node, state, WARNING_MS)
+    assert all(part in warning for part in ("intern", "test copy", "rolled back", why))
+    assert not warnings(node, state, WARNING_MS + 1)
+
+
+def test_lag_causes_no_warning(pair):
+    node, behind = Receipts(), pair.state.copy()
+    node.examine(behind, Shown(grant(pair, "one"), "early", read_only=True), 0)
+    token, at_barrier = node.barrier_due(behind), pair.state.copy()
+    node.examine(behind, Shown(grant(pair, "two"), "late", read_only=True), 0)
+    assert node.barrier_due(behind) is None
+    node.on_barrier(at_barrier, [token], 0)
+    assert node.barrier_due(at_barrier)
+    node.on_barrier(at_barrier, [token], 0)  # A barrier can be committed twice.
+    assert not warnings(node, at_barrier)
+
+
+def test_viewers_do_not_displace_a_members_proof_and_the_recovery_ends_their_warnings(pair):
+    node, old = Receipts(), copy_of(pair)
+    proof, higher = grant(pair, "lost"), grant(pair, "higher")
+    node.examine(old.state, Shown(proof, "member"), 0)
+    for number in range(UNMATCHED_MAX):
+        node.examine(old.state, Shown(higher, str(number), read_only=True), 0)
+    assert node.due(old.state, 0) == proof + b"member"
+    assert node.due(replace(old.state, feature_level=11), RESEND_MS) == proof
+    node.on_barrier(old.state, [node.barrier_due(old.state)], 0)
+    assert len(warnings(node, old.state)) == WARNINGS_MAX
+    assert recovers(old, proof)
+    assert not warnings(node, old.state)
+
+
+def test_a_moved_node_issues_nothing_and_forwards_all_until_its_address_is_recorded(pair):
+    node, state = Receipts("d"), run_at(pair, "abc").state
+    assert not node.issue(state)
+    node.examine(state, Shown(foreign := grant(run_at(copy_of(pair), "xyz"), "trial"), ""), 0)
+    assert node.due(state, 0) == foreign
+    assert node.issue(run_at(pair, "def").state)
+
+
+def test_a_receipt_from_another_site_waits_for_the_first_record_of_the_addresses(pair):
+    node, lost = Receipts("x"), grant(run_at(copy_of(pair), "abc xyz"), "lost")
+    node.examine(pair.state, Shown(lost, ""), 0)
+    assert node.barrier_due(pair.state) is node.due(pair.state, 0) is None
+    assert node.due(run_at(pair, "xyz").state, 0) == lost
+
+
+@pytest.mark.parametrize("has_warned", [False, True])
+def test_a_receipt_becomes_proof_when_a_node_returns_at_its_site(pair, has_warned):
+    node, state = Receipts("a"), run_at(pair, "abc").state
+    shown = Shown(grant(run_at(copy_of(pair), "xyz"), "lost"), "")
+    node.examine(state, shown, 0)
+    token = node.barrier_due(state)
+    if has_warned:
+        node.on_barrier(state, [token], 0)
+    node.examine(run_at(pair, "axc").state, shown, 0)
+    node.on_barrier(state, [token], 0)
+    assert node.due(state, 0) == shown.receipt
