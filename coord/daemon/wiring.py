@@ -325,6 +325,7 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
         snapshot_every=config.storage.snapshot_every,
         cluster_uid=parts.rng.token(8).hex(),
         receipt_key=parts.rng.token(KEY_BYTES),
+        addresses={node.name: node.api for node in config.nodes},
     )
     coordinator = Coordinator(
         replica=replica,

@@ -14,6 +14,8 @@ from tests.support.mutant_seeds import seeds_for
 QUICK = (
     *(mutant.name for mutant in mutants_in(host)),
     "lease-from-ack",
+    "copy-taken-for-rollback",
+    "viewer-proves-rollback",
     "no-drift-margins",
     "released-term-resumed",
     "released-before-stopped",

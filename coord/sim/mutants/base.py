@@ -65,6 +65,8 @@ class Mutant:
     """Use this run of an `--overload` campaign. No other field applies."""
     clock_lease_ms: int = 0
     """Use only the phase with disturbed clocks, at this lease. `agents` applies."""
+    rollback: bool = False
+    """Use only the phase with a test copy and rollbacks of all nodes."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
@@ -72,6 +74,10 @@ class Mutant:
             return overload_options(seed, self.overload)
         if self.failsafe:
             return self._failsafe_options(seed)
+        if self.rollback:
+            options = self._minority_options(seed)
+            options = replace(options, settings=replace(options.settings, lease_max_ms=5000))
+            return replace(options, groups=options.groups[:1], minority_leases=0, rollback=True)
         if self.clock_lease_ms:
             return self._clock_options(seed)
         if self.troubles or self.slow_transfer:

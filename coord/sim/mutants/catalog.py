@@ -26,6 +26,7 @@ from coord.sim.mutants import (
     node,
     overload,
     raft,
+    receipts,
     settings,
 )
 from coord.sim.mutants.base import Mutant
@@ -39,7 +40,20 @@ OUTDATED = re.compile(r"\b(AttributeError|NameError|TypeError): ")
 """A mutant that uses an outdated name or signature crashes. That must not count as detection."""
 
 
-MODULES = (host, member, core, node, clusters, raft, settings, failsafe, clocks, minority, overload)
+MODULES = (
+    host,
+    member,
+    core,
+    node,
+    clusters,
+    receipts,
+    raft,
+    settings,
+    failsafe,
+    clocks,
+    minority,
+    overload,
+)
 
 
 def mutants_in(*modules: ModuleType) -> list[Mutant]:
