@@ -248,3 +248,33 @@ async def test_a_database_that_a_new_leader_has_not_heard_is_awaited_for_the_gap
     for after_s, awaited in ((0, True), (9.5, True), (0.5, False)):
         await world.read(reports, after_s)
         assert [reports.is_awaited(id) for id in "abc"] == [awaited, False, False]
+
+
+async def test_a_first_start_without_the_nodes_relies_on_the_probe(world):
+    world.members = Unavailable("down")
+    assert await world.admit() == Admission()
+
+
+async def test_a_failed_probe_does_not_forget_the_address_behind_nat(world):
+    world.members = [member(rules("192.0.2.0/24"), restart_pending=None)]
+    world.probe = replace(BEHIND_NAT, log_lines=0)
+    assert (await world.admit()).refusal
+    world.probe = OSError()
+    assert (await world.admit(5)).refusal
+
+
+@pytest.mark.parametrize("known", [False, True])
+async def test_only_a_target_without_known_rules_waits_for_slow_nodes(world, known):
+    if known:
+        world.members = [member(rules())]
+        await world.admit()
+        world.restart()
+    answer = asyncio.Future()
+    world._call = lambda *_: answer
+    admitting = asyncio.create_task(world.admit())
+    for _ in range(100):
+        world.now += 0.02
+        await asyncio.sleep(0)
+    assert admitting.done() == known
+    answer.set_result(ListMembersResponse(members=[member(rules("*"))]))
+    assert bool((await admitting).refusal) != known
