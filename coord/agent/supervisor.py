@@ -158,7 +158,7 @@ class _CheckState:
 
 
 class Supervisor:
-    """Applies rules 1-5 to one program. Each event method returns the actions to execute now."""
+    """Applies the rules above to one program. Each event method returns the actions to execute."""
 
     def __init__(
         self, rules: Rules, last_interruption: Callable[[], Interruption | None] = lambda: None

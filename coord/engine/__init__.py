@@ -10,11 +10,12 @@
 A majority elects a leader, only the leader appends entries, and an entry is committed once a
 majority has it on disk. All of coord's guarantees rest on committed entries.
 
-PySyncObj supplies the core: terms, votes, sending entries and the commit rule. Used as released it
-can lose acknowledged entries, so coord leaves its source unchanged, replaces everything around that
-core, and passes it only messages that it handles correctly. docs/development/raft.md lists who does
-what. The numbers D1 to D23 in comments and tests refer to the library defects listed there. Tests
-in tests/engine remove each safeguard and check that the defect then shows.
+PySyncObj supplies the core: terms, votes, the timing of appends and the commit rule. Used as
+released it can lose acknowledged entries, so coord leaves its source unchanged, replaces everything
+around that core, including the sending of entries, and passes it only messages that it handles
+correctly. docs/development/raft.md lists who does what. The numbers D1 to D23 in comments and tests
+refer to the library defects listed there. Tests in tests/engine remove each safeguard and check
+that the defect then shows.
 
 Every step has the same order: run, sync to disk, send, apply, reply. No vote or acknowledgement
 leaves a node before the state that it reports is on disk.
