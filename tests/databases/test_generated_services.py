@@ -164,7 +164,7 @@ def test_a_released_directory_pools_until_it_is_changed_as_the_manual_says(clust
         return kept
 
     assert not keeps_a_setting()
-    page = (Path(__file__).parents[2] / "docs/how-to/router-postgres.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/how-to/router-databases.md").read_text()
     edits = page.split("## Change to sessions")[1].split("```sh")[1].split("coordctl deploy")[0]
     subprocess.run(["sh", "-ec", edits], cwd=directory, check=True)
     assert keeps_a_setting()

@@ -1,7 +1,7 @@
 """Pauses the machine of two primaries, an agent's program and an SDK member, for longer than their
 lease, and measures how long they then run beside their successors.
 
-docs/explanation/guarantees.md states the results. This is the only step in which two programs may
+docs/how-to/virtual-machines.md has the results. This is the only step in which two programs may
 run at once.
 """
 
