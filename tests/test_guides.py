@@ -15,10 +15,12 @@ from pathlib import Path
 import pytest
 
 from coord.daemon.local import LocalCluster
+from tools.vm.manual import section
 
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parent.parent
+BY_HAND = "how-to/maintain-manually.md"
 TIMEOUT_S = 100
 
 SYSTEMCTL = f"""#!/bin/bash
@@ -126,7 +128,9 @@ def test_install_guide_sets_up_three_machines(shell: GuideShell) -> None:
 
 
 def test_security_guide_creates_certificates_and_tokens(shell: GuideShell) -> None:
-    output = shell.run_guide("how-to/security.md", until="## Rotate the CA")
+    shell.run_guide("reference/security.md")
+    shell.run(section(BY_HAND, "## Renew").block())
+    output = shell.run_guide("how-to/security.md", until="## Renew")
     assert "[[access]]" in output
 
 
@@ -137,25 +141,32 @@ def test_security_guide_reads_the_audit_log(cluster_shell: GuideShell) -> None:
     assert "none modified or missing" in output
 
 
+def upgrade_commands() -> str:
+    prepare = section("how-to/upgrade.md", "## Prepare").block()
+    return prepare + section(BY_HAND, "## Upgrade").block()
+
+
 def test_nodes_guide_adds_replaces_and_removes_a_node(cluster_shell: GuideShell) -> None:
     first_free = int(cluster_shell.environment["COORD_ENDPOINTS"].rpartition(":")[2]) + 2
-    guide = (ROOT / "docs/how-to/nodes.md").read_text()
+    guide = "how-to/nodes.md"
+    add = section(guide, "# Add, replace").block() + section(guide, "## Add").block("node add")
+    add += "".join(section(BY_HAND, "## Add").blocks())
     for number in range(3):
-        guide = guide.replace(f"10.0.0.4:7{number}01", f"127.0.0.1:{first_free + number}")
-    commands = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
+        add = add.replace(f"10.0.0.4:7{number}01", f"127.0.0.1:{first_free + number}")
     try:
-        cluster_shell.run("".join(commands[:4]))
+        cluster_shell.run(add)
         cluster_shell.run("until coordctl node list | grep -q 'n4 .*follower'; do sleep 0.2; done")
-        output = cluster_shell.run("".join(one for one in commands[4:] if "--data-dir" not in one))
+        output = cluster_shell.run_guide(guide, since="## Replace a node")
         assert "n4 was replaced" in output
         assert "n4 was removed" in output
+        cluster_shell.run(upgrade_commands())
     finally:
         cluster_shell.run("systemctl disable coordd@n4 || true")
 
 
 def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> None:
     first = cluster_shell.run('cat "$ROOT/n1.pid"')
-    output = cluster_shell.run_guide("how-to/nodes.md", since="## Upgrade", until="## When")
+    output = cluster_shell.run(upgrade_commands())
     assert "Same state on 3 nodes: n1, n2 and n3" in output
     assert cluster_shell.run('cat "$ROOT/n1.pid"') != first
 
@@ -163,7 +174,7 @@ def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> No
 def test_backup_guide_recovers_from_quorum_loss(cluster_shell: GuideShell) -> None:
     guide = (ROOT / "docs/how-to/backup.md").read_text()
     blocks = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
-    nightly, stale, stop, last, new_id, epoch, restore, start, check, _ = blocks
+    nightly, stale, stop, last, new_id, epoch, restore, start, check = blocks
     data = cluster_shell.root / "var/lib/coord"
 
     def on_every_machine(commands: str) -> str:

@@ -1,4 +1,4 @@
-"""The CA rotation of docs/how-to/security.md, on three real nodes with real members.
+"""The CA rotation of docs/how-to/maintain-manually.md, on three real nodes with real members.
 
 Each machine is a directory. `sudo` and `systemctl` are stubs, and the test copies the files that
 the guide tells the reader to copy.
@@ -26,7 +26,7 @@ from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
-GUIDE = Path(__file__).parents[2] / "docs/how-to/security.md"
+GUIDE = Path(__file__).parents[2] / "docs/how-to/maintain-manually.md"
 NODES = ("n1", "n2", "n3")
 TIMEOUT_S = 60
 SECURITY = """

@@ -125,6 +125,6 @@ def test_every_key_is_compared_and_documented(file, monkeypatch):
     compared |= {"cluster.id", "cluster.name", "node[n1].name", "group[g].name"}
     compared |= {"timing.lease_default", "timing.lease_max", "timing.max_clock_drift"}
     assert {key for key in keys - compared if not key.startswith("client.")} == set()
-    page = (Path(__file__).parents[2] / "docs/how-to/settings.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/settings.md").read_text()
     names = {key.rpartition(".")[2] for key in keys if not key.startswith(("group", "client"))}
     assert names - set(re.findall(r"\w+", page)) == set()

@@ -224,7 +224,8 @@ def roles_of(hosts):
 
 
 def rotate_password(machines, primary, standby):
-    cluster, guide = machines.cluster, (ROOT / "docs/how-to/databases/passwords.md").read_text()
+    cluster = machines.cluster
+    guide = section("maintain-manually.md", "## Change the database password", "## Renew")
     on_workstation, on_host = blocks(guide, "sh")
     on_host = on_host.replace("-g postgres", f"-g {cluster.account}")
     postgres = cluster.database == "postgres"

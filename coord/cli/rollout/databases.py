@@ -75,7 +75,7 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
 
 
 def change_agents_password(site: Site, service: str) -> None:
-    """The three steps of docs/how-to/databases/passwords.md."""
+    """The three steps of docs/reference/security.md."""
     members = {(service, unit.member) for unit in _agents(site, service).values()}
     file = site.directory / ServicePaths(service).source / "password"
     pending, lines = file.with_name(".new-password"), read_text(file).strip().splitlines()

@@ -1,7 +1,7 @@
 """Resolve the endpoints and credentials of a command.
 
 An option overrides its variable, which overrides the file, and each replaces only its own setting.
-See docs/how-to/settings.md.
+See docs/reference/cli.md.
 """
 
 import os

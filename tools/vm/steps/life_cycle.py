@@ -1,4 +1,4 @@
-"""docs/how-to/maintain.md, on guests that the workstation reaches only through a jump host.
+"""docs/how-to/maintain.md and a lost host, on guests that are behind a jump host.
 
 One service runs at a time, on two guests: more would take all the CPU time of emulated ones.
 """
@@ -66,7 +66,7 @@ async def replace_host(testbed: Testbed) -> None:
     await lost.connect()
     await lost.run("mkdir .ssh; sudo systemctl start ssh")
     await lost.write(".ssh/authorized_keys", keys)
-    command = section(GUIDE, "## Replace a lost host").block().strip()
+    command = section("how-to/nodes.md", "## Replace a lost host").block().strip()
     await eventually(lambda: _require_gone(testbed, lost.name))
     await _run(testbed, f"{command} --wheels {testbed.checkout}/wheels")
     await testbed.workstation.run("coordctl switchover web --to n2")

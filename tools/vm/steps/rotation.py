@@ -1,4 +1,4 @@
-"""The rotation of the CA in docs/how-to/security.md."""
+"""The rotation of the CA in docs/how-to/maintain-manually.md."""
 
 import asyncio
 from functools import partial
@@ -25,7 +25,7 @@ async def rotate_ca(testbed: Testbed) -> None:
 
     async with testbed.undisturbed_primary():
         for heading in HEADINGS:
-            for block in section("how-to/security.md", heading).blocks():
+            for block in section("how-to/maintain-manually.md", heading).blocks():
                 if block.startswith("# on the workstation"):
                     await workstation.run(block)
                     await testbed.each(copy_certificates)

@@ -1,4 +1,4 @@
-"""The rolling upgrade of docs/how-to/nodes.md, from the previous release to the checkout."""
+"""The upgrade of docs/how-to/maintain-manually.md, from the previous release to the checkout."""
 
 import filecmp
 import hashlib
@@ -37,11 +37,11 @@ async def upgrade(testbed: Testbed) -> None:
     await testbed.run_everywhere(REMOVE_COORD)
     await testbed.run_everywhere(INSTALL_PREVIOUS)
 
-    guide = section("how-to/nodes.md", "## Upgrade")
+    guide = section("how-to/maintain-manually.md", "## Upgrade")
     set_up, verify = guide.block("setup-debian").splitlines()
     async with testbed.undisturbed_primary():
         await require_code(testbed, testbed.previous_release)
-        await workstation.run(guide.block("backup save"))
+        await workstation.run(section("how-to/upgrade.md", "## Prepare").block())
         for guest in testbed.guests:
             await guest.run(f"{for_machine(set_up, guest.number)} --wheels wheels")
             await workstation.run(verify)
@@ -59,7 +59,7 @@ async def _reload_agent(guest: Guest) -> None:
     agent = "sudo ss -Htnp 'dport = :7101' | grep -o 'pid=[0-9]*' | sort -u"
     before = await eventually(lambda: guest.run(agent))
     await guest.run(
-        section("how-to/install-manually.md", "## Routine tasks").inline("reload coord-agent")
+        section("how-to/maintain-manually.md", "## Change or upgrade").inline("reload coord-agent")
     )
 
     async def replaced() -> None:
