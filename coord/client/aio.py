@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -429,8 +430,8 @@ class Member(MemberAliases):
         closing = self._begin_closing()
         if runner is not None and runner.callbacks.caller is not None:
             # Leaving waits for the caller. One step begins it, and one delivers the cancellation.
-            await asyncio.sleep(0)
-            await asyncio.sleep(0)
+            await sleep(0)
+            await sleep(0)
         elif not closing.done():
             await asyncio.shield(closing)
 

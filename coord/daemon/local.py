@@ -9,6 +9,7 @@ import os
 import signal
 import socket
 import sys
+from asyncio.tasks import sleep
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -214,7 +215,7 @@ class LocalCluster:
                     )
                     if leader and self.nodes[leader].running:
                         return leader
-                    await asyncio.sleep(POLL_S)
+                    await sleep(POLL_S)
         except TimeoutError:
             raise Unavailable(
                 f"the cluster in {self.folder} did not agree on a leader within {timeout_s:g} s; "

@@ -5,6 +5,7 @@ A late loop with few members is not overloaded in this sense: fewer heartbeats w
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import exp, inf
@@ -92,10 +93,10 @@ class LoadMeter:
                 if not (is_full and can_wait()):
                     # Far behind, a new primary would only lose its role again.
                     turns = 2 * max(1, self.late_s / LATE_S)
-                    await asyncio.sleep(ADMIT_GAP_S + turns * self.late_s)
+                    await sleep(ADMIT_GAP_S + turns * self.late_s)
                     self._admitted_s = loop.time()
                     return
-            await asyncio.sleep(STANDBY_GAP_S / 2)
+            await sleep(STANDBY_GAP_S / 2)
 
     @asynccontextmanager
     async def connecting(self, wait_s: float) -> AsyncIterator[None]:

@@ -22,6 +22,8 @@ _boot_ns = _clock_reader("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
 """Keeps running during a suspend. NTP adjusts its rate."""
 _raw_ns = _clock_reader("CLOCK_MONOTONIC_RAW", "CLOCK_MONOTONIC")
 """Stops during a suspend. NTP does not adjust it."""
+_monotonic_ns = _clock_reader("CLOCK_UPTIME_RAW", "CLOCK_MONOTONIC")
+"""The clock of `time.monotonic`, which an application's tests may replace, as freezegun does."""
 
 _STEP_NS = 10_000_000
 """The minimum length of a step. The two clocks are read microseconds apart, and with one step per
@@ -67,6 +69,11 @@ class _Elapsed:
             return (step.passed_ns + since_ns) // 1_000_000
 
 
+def monotonic_s() -> float:
+    """For timeouts outside the lease logic. Takes no lock, so it is safe after a fork."""
+    return _monotonic_ns() / 1e9
+
+
 class SystemClock:
     """See `interfaces.Clock`. May be read in any thread."""
 
@@ -82,7 +89,7 @@ class SystemClock:
     def member_ms(self) -> MemberMs:
         return MemberMs(self._member.read_ms())
 
-    engine_s = staticmethod(time.monotonic)
+    engine_s = staticmethod(monotonic_s)
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
@@ -99,11 +106,6 @@ def device_clock_ns(file: int) -> int:
     """Reads the clock of an open PTP device; see FD_TO_CLOCKID in clock_gettime(2). Raises OSError
     for any other file."""
     return time.clock_gettime_ns((~file << 3) | 3)
-
-
-def monotonic_s() -> float:
-    """For timeouts outside the lease logic. Takes no lock, so it is safe after a fork."""
-    return time.monotonic()
 
 
 def sleep(seconds: float) -> None:

@@ -13,6 +13,11 @@ THREAD_START_TIMEOUT_S = 10
 """How long to wait for threads to start. It takes milliseconds, even on a busy machine."""
 
 
+def thread_class() -> type[threading.Thread]:
+    """`threading.Thread`, even while an application's test has replaced that with a mock."""
+    return next(one for one in type(threading.main_thread()).mro() if one.__name__ == "Thread")
+
+
 def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
     """Returns a pool whose threads are all running, because starting them on demand could fail
     later. Raises Fatal if they cannot be started now."""

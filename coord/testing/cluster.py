@@ -2,7 +2,10 @@
 
 import asyncio
 import json
+import subprocess
 import tempfile
+import threading
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -15,6 +18,7 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.config import parse
 from coord.daemon.local import CALL_S, POLL_S, START_S, LocalCluster
 from coord.errors import InvalidArgument, Unavailable
+from coord.testing.real_time import real_grpc_deadlines, real_loop_timers
 
 Result = TypeVar("Result")
 
@@ -86,6 +90,7 @@ class Cluster:
         """Restarts a node with its data. If a majority is then running, waits until all running
         nodes have the same leader."""
         local = self._require_node(node)
+        _refuse_mocks()
         self._run(local.start(node))
         if len(local.running) > self._size // 2:
             self._run(local.ready())
@@ -93,7 +98,10 @@ class Cluster:
     def __enter__(self) -> Self:
         if self._local is not None:
             raise InvalidArgument("this cluster is already running: create another one")
+        _refuse_mocks()
         with ExitStack() as stack:
+            stack.enter_context(real_loop_timers)
+            stack.enter_context(real_grpc_deadlines)
             folder = self._folder or stack.enter_context(
                 tempfile.TemporaryDirectory(prefix="coord-")
             )
@@ -127,6 +135,17 @@ class Cluster:
         return self._require_started()
 
 
+def _refuse_mocks() -> None:
+    for module, name in (threading, "Thread"), (subprocess, "Popen"):
+        found = getattr(module, name)
+        is_spy = getattr(found, "_mock_wraps", None) or getattr(found, "side_effect", None)
+        if hasattr(found, "mock_calls") and not is_spy:
+            raise InvalidArgument(
+                f"a node cannot start while {module.__name__}.{name} is a mock: start it first, "
+                f"or use coord.testing.Locks or Member, which need no nodes"
+            )
+
+
 class _Nodes(LocalCluster):
     """Queries the nodes with blocking gRPC calls: grpc.aio logs errors if a second event loop uses
     it beside the test's own."""
@@ -140,8 +159,8 @@ class _Nodes(LocalCluster):
         try:
             async with asyncio.timeout(START_S):
                 for group in groups:
-                    while not await self._has_group(group):  # noqa: ASYNC110
-                        await asyncio.sleep(POLL_S)
+                    while not await self._has_group(group):
+                        await sleep(POLL_S)
         except TimeoutError:
             raise Unavailable(
                 f"the groups were not created within {START_S:g} s; see the logs in {self.folder}"

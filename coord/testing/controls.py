@@ -2,8 +2,9 @@
 
 import asyncio
 import warnings
+from asyncio.tasks import sleep
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 from coord.client import aio
 from coord.client.callbacks.calls import Call
@@ -11,8 +12,10 @@ from coord.client.member.joining import closed_error
 from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
 from coord.errors import InvalidArgument
+from coord.interfaces import Clock, RandomSource
 from coord.system.logqueue import sdk_queue
 from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
+from coord.testing.real_time import real_loop_timers
 
 TIMEOUT_S = 15.0
 """Longer than the longest wait after a failed promotion."""
@@ -22,13 +25,27 @@ SETTLE_STEPS = 10
 """Enough steps of the event loop for `run_while_primary` to start its work."""
 
 
+class _RealTimePool(InMemoryPool):
+    """Keeps the member's timers running from its start until it is closed."""
+
+    def __init__(self, coordinator: InMemoryCoordinator, clock: Clock, rng: RandomSource) -> None:
+        super().__init__(coordinator, clock, rng)
+        self._patches = ExitStack()
+        if "time" not in getattr(asyncio.get_running_loop(), "__dict__", ()):  # Not the SDK's loop.
+            self._patches.enter_context(real_loop_timers)
+
+    async def close(self) -> None:
+        with self._patches:
+            await super().close()
+
+
 class Controls:
     """Runs in the member's event loop. `members.Member` documents the methods."""
 
     def __init__(self, member: aio.Member) -> None:
         self._member = member
         self._coordinator = coordinator = InMemoryCoordinator()
-        member.pool_factory = lambda: InMemoryPool(coordinator, member._clock, member._rng)
+        member.pool_factory = lambda: _RealTimePool(coordinator, member._clock, member._rng)
         member._witness = ""
 
     async def promote(self, slot: int, term: int | None, wait: bool) -> Grant:
@@ -97,8 +114,8 @@ class Controls:
         calls = [one for activity in activities for one in activity.calls]
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                while not (condition() or runner.closed):  # noqa: ASYNC110
-                    await asyncio.sleep(POLL_S)
+                while not (condition() or runner.closed):
+                    await sleep(POLL_S)
         except TimeoutError:
             lines = [f"after {TIMEOUT_S:g} s, {problem}", *_notices(calls)]
             raise TimeoutError("\n".join(lines)) from None
@@ -109,7 +126,7 @@ class Controls:
             with suppress(RuntimeWarning):
                 warnings.warn(notice, RuntimeWarning, stacklevel=1)
         for _ in range(SETTLE_STEPS):
-            await asyncio.sleep(0)
+            await sleep(0)
 
 
 def _notices(calls: list[Call]) -> list[str]:

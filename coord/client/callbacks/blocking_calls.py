@@ -22,6 +22,7 @@ from coord.client.callbacks.scope import current_scopes, running_in
 from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.system.logqueue import sdk_logger, sdk_queue
+from coord.system.threads import thread_class
 
 log = sdk_logger("coord.client.callbacks")
 
@@ -140,7 +141,7 @@ class CallbackThread:
     async def call(self, function: Callable[..., object], *args: object) -> None:
         if self._queue is None:
             queue: CallQueue = SimpleQueue()
-            self._thread = threading.Thread(
+            self._thread = thread_class()(
                 target=_serve, args=(queue,), name=self._name, daemon=True
             )
             self._thread.start()

@@ -2,6 +2,7 @@
 requests for promises, and answers those of the primary."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
@@ -159,7 +160,7 @@ class FailsafeRunner:
                     if logged != (logged := str(error)):
                         self._log(f"cannot take part in failsafe mode, retrying: {error}")
                 inherited = None
-                await asyncio.sleep(REOPEN_S)
+                await sleep(REOPEN_S)
             log.info("%s/%s: failsafe port: %s", self._group, self._member, listener.address)
             if isinstance(tracker, HandoffTracker):
                 tracker.keep_endpoint(endpoint)
@@ -187,7 +188,7 @@ class FailsafeRunner:
             names = view.earlier_names
             if set(names) <= {incarnation.name} or incarnation.claim(names):
                 self._listen_as(listener, incarnation)
-            await asyncio.sleep(CLAIM_S)
+            await sleep(CLAIM_S)
 
     def _listen_as(self, listener: FailsafeListener, incarnation: FailsafeIncarnation) -> None:
         """The wait for the promises of earlier processes starts now."""

@@ -1,6 +1,6 @@
 """Whether a member is in contact with the cluster, and if not, why."""
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 
 from coord.client.records import ConnectionStatus
@@ -71,7 +71,7 @@ class ConnectionMonitor:
         logged_ms: dict[str, int] = {}
         status = self.status()
         while True:
-            await asyncio.sleep(CHECK_S)
+            await sleep(CHECK_S)
             before, status = status, self.status()
             if status.state == "closed":
                 return

@@ -7,6 +7,7 @@ before any planned stop, also of a standby, is the member's `withdrawal`.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext
 
@@ -81,7 +82,7 @@ class Handover:
         answer = member_pb2.Handover(session_id=session, term=term, prepared=True)
         while self._tracker.session == session:
             self._send(member_pb2.SessionRequest(handover=answer))
-            await asyncio.sleep(REPEAT_MS / 1000)
+            await sleep(REPEAT_MS / 1000)
 
     async def before_leaving(self) -> None:
         """Returns when the work may stop, which the caller must then bring about. That is at once

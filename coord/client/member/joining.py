@@ -1,6 +1,7 @@
 """Gets a member its sessions: sends Open, repeats it on other nodes, and handles refusals."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextvars import Context
 
@@ -108,7 +109,7 @@ class Joiner:
                 self._monitor.interrupted("credentials", f"cannot read its credentials: {error!r}")
             else:
                 break
-            await asyncio.sleep(self._next_reopen_ms() / 1000)
+            await sleep(self._next_reopen_ms() / 1000)
         try:
             await self._identify(timeout_ms)
         except Conflict as error:  # Nodes refuse the streams until a later survey settles it.

@@ -7,6 +7,7 @@ ignore a field that they do not know.
 import _thread
 import asyncio
 import threading
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context
@@ -78,7 +79,7 @@ class LossReporter:
             for _ in range(ATTEMPTS):
                 if await self._send(request):
                     break
-                await asyncio.sleep(PAUSE_S)
+                await sleep(PAUSE_S)
 
     async def _send(self, request: member_pb2.HeartbeatRequest) -> bool:
         """False if another attempt may succeed."""

@@ -8,6 +8,7 @@ between members to `failsafe.runner`.
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Callable
 from typing import assert_never
@@ -314,7 +315,7 @@ class SessionRunner:
         if self.callbacks.caller is None:
             await self.changes.until(lambda: slot not in self.tracker.stopping or self.closed)
         else:
-            await asyncio.sleep(0)  # The demotion may wait for the caller, and cancels it here.
+            await sleep(0)  # The demotion may wait for the caller, and cancels it here.
 
     def fail_slot(self, slot: int, reason: str, *, unhealthy: bool = True) -> None:
         """Steps down so that another member can try, and waits before accepting the slot again."""

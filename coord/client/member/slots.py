@@ -6,6 +6,7 @@ that a slot is missing, and a linearizable read confirms it. Slot 0 always exist
 
 import asyncio
 import re
+from asyncio.tasks import sleep
 from numbers import Integral
 
 from coord.api.v1 import discovery_pb2, member_pb2
@@ -108,7 +109,7 @@ class SlotCount:
                     READ_TIMEOUT_MS / 1000,
                 )
             except (Unavailable, TooMuch):
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
                 continue
             except CoordError as error:
                 if "slots" in error.facts:

@@ -5,6 +5,7 @@ never extends a lease or delays the demotion at its end.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from contextvars import Context
 
@@ -154,4 +155,4 @@ class Withdrawal:
             except CoordError:  # For example, the leader is of an earlier release.
                 self._answer.drained = True
             self._changes.notify()
-            await asyncio.sleep(REPEAT_MS / 1000)
+            await sleep(REPEAT_MS / 1000)

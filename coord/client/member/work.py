@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from contextlib import closing, nullcontext, suppress
 from typing import TypeAlias
@@ -172,7 +173,7 @@ class WorkRunner:
             async with asyncio.timeout(timeout_ms / 1000):
                 while self._is_held(grant) and call.running():
                     call.stop()
-                    await asyncio.sleep(POLL_MS / 1000)
+                    await sleep(POLL_MS / 1000)
                 return
         if self._is_held(grant):
             self._runner.fail_slot(self._slot, "the work did not stop")

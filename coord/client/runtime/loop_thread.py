@@ -7,7 +7,6 @@ members and clients share one loop, which is never closed.
 
 import asyncio
 import os
-import threading
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
@@ -15,6 +14,8 @@ from typing import Any, TypeVar
 from coord.client.runtime.fork import require_usable_grpc
 from coord.client.runtime.green_threads import new_native_loop
 from coord.errors import Unavailable
+from coord.system import monotonic_s
+from coord.system.threads import thread_class
 
 Result = TypeVar("Result")
 
@@ -34,9 +35,7 @@ def shared_loop() -> asyncio.AbstractEventLoop:
         created: Future[asyncio.AbstractEventLoop] = Future()
         if _loops.setdefault(pid, created) is created:
             try:
-                threading.Thread(
-                    target=_run, args=(created,), name=THREAD_NAME, daemon=True
-                ).start()
+                thread_class()(target=_run, args=(created,), name=THREAD_NAME, daemon=True).start()
             except RuntimeError as error:  # No thread could be started. The next call tries again.
                 _loops.pop(pid).set_exception(error)
         return _loops.get(pid, created).result()
@@ -49,6 +48,8 @@ def _run(created: Future[asyncio.AbstractEventLoop]) -> None:
     except Exception as error:
         _loops.pop(os.getpid()).set_exception(error)
         return
+    if isinstance(loop, asyncio.BaseEventLoop):
+        vars(loop)["time"] = monotonic_s  # A test that freezes time must not stop heartbeats.
     created.set_result(loop)
     loop.run_forever()
 

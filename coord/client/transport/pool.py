@@ -3,6 +3,7 @@ credentials, testing learned addresses, refreshing the node list of an idle clie
 which cluster each endpoint leads to."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from math import inf
@@ -354,7 +355,7 @@ class ChannelPool:
         async def close() -> None:
             is_idle = channel.get_state() is grpc.ChannelConnectivity.IDLE
             if is_idle and LoadMeter.of_members().crowded:
-                await asyncio.sleep(self.cleanup_delay_s())
+                await sleep(self.cleanup_delay_s())
             await channel.close(UNUSED_CHANNEL_S)
             self._retired.discard(channel)
             self._known_certificates.pop(channel, None)
@@ -404,7 +405,7 @@ class ChannelPool:
         self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.
         self._reloaded = asyncio.Event()
         while not self._abandoned:
-            await asyncio.sleep(PAUSE_S)
+            await sleep(PAUSE_S)
             await _wait(self._reload_now, RELOAD_S)
             shared_s = SHARED_READ_S if self._reload_now.is_set() else RELOAD_S / 4
             self._reload_now.clear()
@@ -434,7 +435,7 @@ class ChannelPool:
                         continue  # It is repeated after the next reload.
                 if channel in self._known_certificates:
                     self._known_certificates[channel] = certificate
-        await asyncio.sleep(scaled(REFRESH_TIMEOUT_S))  # While calls fail, reloads are frequent.
+        await sleep(scaled(REFRESH_TIMEOUT_S))  # While calls fail, reloads are frequent.
 
     async def _test_addresses(self) -> None:
         """Only connects. It makes no call, so it costs the nodes' event loops nothing."""
@@ -446,7 +447,7 @@ class ChannelPool:
                 await _wait(self._test_now, pause_s)
                 pause_s = min(2 * pause_s, RETEST_MAX_S)
             elif self.directory.untested:
-                await asyncio.sleep(PAUSE_S)
+                await sleep(PAUSE_S)
 
     async def _test_address(self, address: str) -> None:
         credentials = self._credentials.channel_credentials
@@ -463,7 +464,7 @@ class ChannelPool:
             if ask_now:
                 await self._ask_for_nodes()
             self._list_received = False
-            await asyncio.sleep(REFRESH_S * (1 + self._rng.fraction()))
+            await sleep(REFRESH_S * (1 + self._rng.fraction()))
             ask_now = not self._list_received
 
     async def _ask_for_nodes(self) -> None:
