@@ -48,9 +48,8 @@ def test_a_repeated_part_leaves_the_others_with_their_commit_and_machine(checkou
     text = render(add_published({"idle": idle}, checkout), tmp_path, checkout).read_text()
     assert "| 0.25 ms |" in text
     assert "| 2.5 % of a core |" in text
-    assert "| machine A | two cores |\n| machine B | four cores |" in text
-    assert "| commit | `idle` | 2026-01-01 | abc | A |" in text
-    assert "| idle | `idle` | 2026-01-01 | def | B |" in text
+    assert "| machine A | two cores |\n| machine B, for `idle` | four cores |" in text
+    assert add_published({}, checkout) == {"commit": earlier["commit"], "idle": idle}
 
 
 def test_the_headline_counts_failures_for_one_event():

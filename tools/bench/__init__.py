@@ -1,4 +1,4 @@
-"""Benchmarks, run by scripts/bench. Read `__main__` first.
+"""Benchmarks, run by scripts/bench. Read `__main__` first. README.md has the methods.
 
 cases       one module for each benchmark
 systems     how to start and load coord and each system that it is compared with

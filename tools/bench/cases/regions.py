@@ -150,7 +150,8 @@ async def measure(quick: bool) -> dict[str, object]:
 
 
 def format_table(measurements: Mapping[str, Any]) -> str:
-    return format_comparison("", measurements, ROWS)
+    columns = {"{} with `{}`".format(*key.split("_")): one for key, one in measurements.items()}
+    return format_comparison("", columns, ROWS)
 
 
 if __name__ == "__main__":

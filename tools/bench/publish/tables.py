@@ -27,10 +27,15 @@ def combine(records: Records, benchmark: str) -> dict[str, Any]:
     return {key: one for part in select_parts(benchmark) for key, one in get(records, part).items()}
 
 
-def list_machines(records: Records) -> dict[str, str]:
-    """Give each machine a letter."""
-    machines = dict.fromkeys(record["machine"] for record in records.values())
-    return dict(zip(machines, ascii_uppercase, strict=False))
+def list_machines(records: Records) -> list[list[str]]:
+    """Return a row for each machine. All but the first name the parts that ran there."""
+    parts: dict[str, list[str]] = {}
+    for name, record in records.items():
+        parts.setdefault(record["machine"], []).append(f"`{name}`")
+    return [
+        ["machine A" if letter == "A" else f"machine {letter}, for {', '.join(names)}", machine]
+        for letter, (machine, names) in zip(ascii_uppercase, parts.items(), strict=False)
+    ]
 
 
 def show(value: object, unit: str = "", scale: float = 1) -> str:
@@ -56,7 +61,7 @@ def format_setup(records: Records) -> str:
     )
     lines = [
         ["", "setup"],
-        *([f"machine {letter}", text] for text, letter in list_machines(records).items()),
+        *list_machines(records),
         ["versions", ", ".join(f"{name} {number}" for name, number in versions)],
         ["one `fdatasync`, p50", show(get(records, "commit", "fdatasync_p50_ms"), "ms")],
     ]
@@ -278,15 +283,6 @@ def format_growth(records: Records) -> str:
     return format_rows([["sessions", *(f"{int(size):,}" for size in sizes)], *lines])
 
 
-def format_parts(records: Records) -> str:
-    machines = list_machines(records)
-    lines = [["part", "`./scripts/bench`", "date", "commit", "machine", "all cores busy"]]
-    for name, one in records.items():
-        origin = one["date"], one["commit"], machines[one["machine"]]
-        lines.append([name, f"`{one['command']}`", *origin, show(one["cpu_busy_percent"], "%")])
-    return format_rows(lines)
-
-
 def format_headline(records: Records) -> str:
     """The README's table. Each figure is for one event, however often that was repeated."""
 
@@ -356,7 +352,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "cli": format_cli,
     "idle": format_idle,
     "growth": format_growth,
-    "parts": format_parts,
     "headline": format_headline,
     "roles-lost": format_roles_lost,
 }
