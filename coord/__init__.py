@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from coord.client.callbacks.blocking_calls import run_blocking
     from coord.client.environment import from_environment
     from coord.client.locks.aio import lock
-    from coord.client.locks.blocks import LockGrant
+    from coord.client.locks.blocks import LockGrant, current_grant
     from coord.client.records import Change, ConnectionStatus, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
     from coord.client.transport.channel import Tls
@@ -53,6 +53,7 @@ __all__ = [
     "SyncMode",
     "Tenure",
     "Tls",
+    "current_grant",
     "fencing",
     "from_environment",
     "lock",
@@ -76,6 +77,7 @@ _DEFINED_IN = {
     "SharedConnection": "coord.client.shared_connection",
     "SyncMode": "coord.core.replication",
     "Tls": "coord.client.transport.channel",
+    "current_grant": "coord.client.locks.blocks",
     "from_environment": "coord.client.environment",
     "lock": "coord.client.locks.aio",
     "run_blocking": "coord.client.callbacks.blocking_calls",

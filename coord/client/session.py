@@ -362,6 +362,21 @@ class LeaseTracker:
         """Slots that were demoted and whose work has not stopped yet."""
         return self._stopping.slots
 
+    @property
+    def may_keep_slot(self) -> bool:
+        """Whether stopping work may run on under a renewed lease, as a lock's block may."""
+        return False
+
+    def stop_counts_from(self) -> MemberMs:
+        """The release timeout begins at this time, or at the demotion if that is later."""
+        return MemberMs(0)
+
+    def is_overdue(self, now: MemberMs) -> bool:
+        """Whether any work has had its release timeout."""
+        timeout_ms = self.release_timeout_ms
+        is_late = self._stopping.is_overdue(now, timeout_ms)
+        return is_late and now >= self.stop_counts_from() + timeout_ms
+
     def lease(self) -> Lease | None:
         """What hedging has to protect. None while no heartbeats are sent."""
         if not self._sending:
@@ -726,7 +741,7 @@ class LeaseTracker:
         if self._confirm_soon and self._unconfirmed and self._can_serve:
             self._confirm_at_once(now)
         # If work does not stop in time, heartbeats cease and the session expires.
-        stuck = self._stopping.is_overdue(now, self.release_timeout_ms)
+        stuck = self.is_overdue(now)
         self._sending = self.session is not None and not self._closing and not stuck
         if self._sending:
             if now >= self._next_heartbeat_at():

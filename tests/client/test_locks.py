@@ -15,7 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+import anyio.to_thread
 import pytest
+import uvloop
 
 import coord
 import coord.testing
@@ -364,7 +366,7 @@ def test_a_wait_ends_when_its_group_is_deleted():
         with coord.sync.lock("passing") as grant:
             waiter = pool.submit(use, "passing", timeout_ms=30_000)
             wait_for(lambda: len(sessions("passing")) == 2)
-            contextvars.Context().run(pool.submit, coordctl, "group", "delete", "passing")
+            pool.submit(coordctl, "group", "delete", "passing")
             assert grant.stop.wait(30)
         with pytest.raises(NotFound):
             waiter.result()
@@ -375,7 +377,7 @@ def test_a_switchover_waits_for_the_block():
         with coord.sync.lock("jobs") as grant:
             waiter = pool.submit(use)
             wait_for(lambda: len(sessions()) == 2)
-            contextvars.Context().run(pool.submit, coordctl, "switchover", "jobs")
+            pool.submit(coordctl, "switchover", "jobs")
             assert grant.stop.wait(60)
             assert not grant.is_held()
             time.sleep(0.3)
@@ -458,6 +460,8 @@ def test_uses_share_one_stream_and_leave_nothing_behind():
 async def test_a_lock_decorates_functions(cluster, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("COORD_CLUSTER", "other")  # A module may be imported before its settings.
+        patch.delenv("COORD_ENDPOINTS")
+        shared = coord.sync.lock("jobs")
 
         @coord.sync.lock("jobs")
         def blocking(divisor):
@@ -468,6 +472,8 @@ async def test_a_lock_decorates_functions(cluster, monkeypatch):
             await asyncio.sleep(0)
             return len(sessions()) / divisor
 
+    with shared as grant:
+        assert grant.is_held()
     assert (blocking(1), await awaited(divisor=2), blocking.__name__) == (1, 0.5, "blocking")
     with pytest.raises(ZeroDivisionError):
         blocking(0)
@@ -502,7 +508,7 @@ def test_a_nested_command_says_so(programs):
     assert (nested.returncode, "nested" in nested.stderr) == (75, True)
     source = "import coord.sync\nwith coord.sync.lock('jobs'): pass"
     assert "taken twice" in coordctl("lock", "jobs", "--", sys.executable, "-c", source).stderr
-    with coord.sync.lock("jobs", track_work=False):
+    with coord.sync.lock("jobs"):
         child = programs.start(*inner)
         child.expect("deadlock")
     child.finish()
@@ -538,11 +544,11 @@ def test_the_release_waits_for_a_thread_that_a_job_of_the_block_started(track_wo
 
 
 async def test_a_task_of_the_block_is_cancelled_only_if_the_lock_is_taken_away(programs, caplog):
-    async with coord.lock("hasty"):
+    async with coord.lock("hasty", track_work=True):
         helper = asyncio.create_task(asyncio.sleep(99))
     assert sessions("hasty")
     assert "waits for the task sleep" in caplog.text
-    async with coord.lock("jobs") as grant:
+    async with coord.lock("jobs", track_work=True) as grant:
         worker = asyncio.create_task(asyncio.sleep(99))
         remove = (COORDCTL, "member", "remove", "jobs", sessions()[0].member)
         contextvars.Context().run(programs.start, *remove)
@@ -559,7 +565,7 @@ def test_work_keeps_the_lock_beyond_the_release_timeout(kind):
     with ThreadPoolExecutor(2) as pool:
         for _ in range(2 if kind == "queued job" else 0):
             pool.submit(finish.wait, 60)
-        with coord.sync.lock("hasty"):
+        with coord.sync.lock("hasty", track_work=True):
             (holder,) = sessions("hasty")
             if kind == "thread":
                 threading.Thread(target=finish.wait, args=[60], daemon=False).start()
@@ -576,11 +582,11 @@ def test_work_keeps_the_lock_beyond_the_release_timeout(kind):
 def test_a_queued_job_keeps_the_lock_while_its_pool_waits_for_a_lock_that_is_in_use():
     finish = threading.Event()
     with ThreadPoolExecutor(1) as pool:
-        with coord.sync.lock("jobs"):
+        with coord.sync.lock("jobs", track_work=True):
             threading.Thread(target=finish.wait, args=[60], daemon=False).start()
         pool.submit(use, "jobs")
         wait_for(lambda: len(sessions("jobs")) == 2)
-        with coord.sync.lock("hasty"):
+        with coord.sync.lock("hasty", track_work=True):
             job = pool.submit(sessions, "hasty")
         finish.set()
     assert job.result()
@@ -592,16 +598,16 @@ def test_two_locks_whose_jobs_wait_for_each_other_are_released():
         begin = threading.Event()
         one.submit(lambda: begin.wait(60) and use("jobs", timeout_ms=60_000))
         other.submit(lambda: begin.wait(60) and use("hasty", timeout_ms=60_000))
-        with coord.sync.lock("hasty"):
+        with coord.sync.lock("hasty", track_work=True):
             first = one.submit(int, 1)
-        with coord.sync.lock("jobs"):
+        with coord.sync.lock("jobs", track_work=True):
             second = other.submit(int, 2)
         begin.set()
         assert (first.result(30), second.result(30)) == (1, 2)
 
 
 async def test_a_task_that_awaits_the_next_use_does_not_keep_the_lock(caplog):
-    async with coord.lock("hasty") as grant:
+    async with coord.lock("hasty", track_work=True) as grant:
         task = asyncio.create_task(asyncio.to_thread(use, "hasty", timeout_ms=30_000))
     assert await task > grant.term
     await eventually(lambda: "is released before the task to_thread" in caplog.text)
@@ -612,7 +618,7 @@ def test_the_child_of_a_block_does_not_outlast_the_release_at_exit(programs, gro
     output = programs.script(f"""
         import subprocess, coord.sync
 
-        with coord.sync.lock("{group}"):
+        with coord.sync.lock("{group}", track_work=True):
             print("child", subprocess.Popen(["sleep", "{seconds}"]).pid)
     """).finish()
     assert processes.find(int(re.search(r"child (\d+)", output)[1])) is None
@@ -624,7 +630,7 @@ def test_a_program_that_ends_with_the_thread_of_its_block_releases_the_lock(prog
     programs.script("""
         import threading, coord.sync
 
-        with coord.sync.lock("jobs"):
+        with coord.sync.lock("jobs", track_work=True):
             threading.Thread(target=threading.main_thread().join).start()
     """).finish()
     assert use(timeout_ms=30_000)
@@ -634,7 +640,7 @@ def test_a_thread_of_the_block_that_ignores_its_removal_ends_the_process(program
     holder = programs.script("""
         import threading, time, coord.sync
 
-        with coord.sync.lock("doomed") as grant:
+        with coord.sync.lock("doomed", track_work=True) as grant:
             threading.Thread(target=time.sleep, args=[99], name="export").start()
             print("in")
             grant.stop.wait()
@@ -647,7 +653,7 @@ def test_a_thread_of_the_block_that_ignores_its_removal_ends_the_process(program
 
 def test_a_job_that_is_queued_behind_a_waiter_does_not_keep_the_lock():
     def handle():
-        with coord.sync.lock("hasty", timeout_ms=20_000):
+        with coord.sync.lock("hasty", timeout_ms=20_000, track_work=True):
             pool.submit(int)
 
     with ThreadPoolExecutor(1) as pool:
@@ -659,7 +665,7 @@ def test_a_job_that_is_queued_behind_a_waiter_does_not_keep_the_lock():
 
 async def test_a_waiting_task_of_a_library_is_not_taken_for_a_job_of_the_block():
     finish = threading.Event()
-    async with coord.lock("jobs"):
+    async with coord.lock("jobs", track_work=True):
         job = asyncio.get_running_loop().run_in_executor(None, finish.wait, 60)
         waiter = asyncio.Task(coord.lock("jobs")(asyncio.sleep)(0))  # It is not recorded.
         await eventually(lambda: len(sessions()) == 2)
@@ -673,7 +679,7 @@ def test_the_orphan_of_a_block_is_killed_before_the_lock_is_free(programs):
     holder = programs.script("""
         import subprocess, time, coord.sync
 
-        with coord.sync.lock("doomed") as grant:
+        with coord.sync.lock("doomed", track_work=True) as grant:
             shell = subprocess.Popen("sleep 99 & echo child $! runs; wait", shell=True)
             grant.stop.wait()
             shell.kill()
@@ -682,3 +688,86 @@ def test_the_orphan_of_a_block_is_killed_before_the_lock_is_free(programs):
     holder.expect(" runs")
     programs.start(COORDCTL, "member", "remove", "doomed", sessions("doomed")[0].member)
     assert processes.find(int(re.search(r"child (\d+)", holder.finish(70))[1])) is None
+
+
+def in_executor(job):
+    return asyncio.get_running_loop().run_in_executor(None, job)
+
+
+async def in_background(job):
+    running = in_executor(job), asyncio.create_task(asyncio.to_thread(job))
+    await asyncio.sleep(99, running)
+
+
+AWAITS = {
+    "executor": in_executor,
+    "gather": lambda job: asyncio.gather(asyncio.sleep(99), asyncio.to_thread(job)),
+    "wait_for": lambda job: asyncio.wait_for(asyncio.to_thread(job), 99),
+    "shield": lambda job: asyncio.shield(asyncio.to_thread(job)),
+    "wait": lambda job: asyncio.wait([in_executor(job)]),
+    "anyio": lambda job: anyio.to_thread.run_sync(job, abandon_on_cancel=True),
+    "background": in_background,
+    "untracked": in_executor,
+}
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_a_cancelled_block_waits_only_for_the_jobs_that_it_awaited(run):
+    finish = threading.Event()
+
+    async def is_held(name):
+        began = threading.Event()
+
+        @coord.lock(name, create=True, **({"track_work": False} if name == "untracked" else {}))
+        async def block():
+            await AWAITS[name](lambda: began.set() or finish.wait(60))
+
+        task = asyncio.create_task(block())
+        ended = asyncio.create_task(asyncio.wait({task}, timeout=30))
+        await eventually(began.is_set)
+        task.cancel()
+        await ended
+        assert task.cancelled(), name
+        timeout_ms = 20_000 if name in ("background", "untracked") else 0
+        try:
+            async with coord.lock(name, create=True, timeout_ms=timeout_ms):
+                return False
+        except LockTimeout:
+            return True
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2 * len(AWAITS)))
+        try:
+            return await asyncio.gather(*map(is_held, AWAITS))
+        finally:
+            finish.set()
+
+    assert run(main()) == [True] * 6 + [False] * 2
+    assert all(use(name, create=True, timeout_ms=30_000) for name in AWAITS)
+
+
+def test_what_a_lock_replaces_by_default(programs):
+    output = programs.script("""
+        import asyncio, gc, types, coord.sync
+
+        def show():
+            functions = [one for one in gc.get_objects() if type(one) is types.FunctionType]
+            print(sorted({one.__qualname__ for one in functions if "_coord_wrapper" in vars(one)}))
+
+        coord.sync.lock("jobs")(show)()
+        asyncio.run(coord.lock("jobs")(asyncio.sleep)(0))
+        show()
+    """).finish()
+    assert re.findall(r"^\[.*", output, re.M) == ["[]", "['_WorkItem.__init__', '_WorkItem.run']"]
+
+
+async def test_a_decorated_function_finds_its_grants():
+    @coord.lock("jobs")
+    @coord.lock("pair")
+    async def grants():
+        return coord.current_grant("jobs"), await asyncio.to_thread(coord.current_grant)
+
+    found = await grants()
+    assert [grant.group for grant in found] == ["jobs", "pair"]
+    with pytest.raises(InvalidArgument, match="does not run under a lock"):
+        coord.current_grant()

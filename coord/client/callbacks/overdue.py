@@ -10,7 +10,7 @@
 If the lease has run out for lack of acknowledgements, only rule 1 applies. Code that checks
 `is_primary`, or that on_demote stops, learns of the loss only at that moment. An earlier bound
 would end all such processes in every outage, when usually no successor can start. If the session
-turns out to have survived, rule 2 applies from then on.
+turns out to have survived, rule 2 applies from then on. For a lock, see `locks/tracker.py`.
 """
 
 import asyncio
@@ -128,7 +128,7 @@ class OverdueCheck:
         timeout_ms = self._release_timeout_ms()
         due = self._now() - timeout_ms
         overdue = list(takewhile(lambda activity: stopping[activity] <= due, stopping))
-        if not overdue:
+        if not overdue or self._ownership.stop_counts_from() > due:
             self._overdue_ms = 0
             return
         self._cancel_again(overdue)
@@ -139,6 +139,8 @@ class OverdueCheck:
 
     def _check_stopping(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
         """Rule 2."""
+        if stopping and self._ownership.may_keep_slot:
+            self._lease_lost = True
         if not stopping or self._lease_lost:
             self._exposed_ms = 0
             return

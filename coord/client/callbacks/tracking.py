@@ -37,18 +37,26 @@ GUESSED = (
 )
 
 
+class AnyioJob(Future[None]):
+    is_awaited = True
+
+
 def install(loop: asyncio.AbstractEventLoop | None) -> None:
-    thread_job, process_job = (getattr(pool, "_WorkItem", None) for pool in (thread, process))
+    install_for_jobs()
     _track("threads", [threading], START_THREAD, _start_thread)
     _track("the children of threads", _CLASSES, "_bootstrap_inner", _run)
-    _track("jobs in threads", [thread_job], "__init__", _submit)
-    _track("the children of jobs", [thread_job], "run", _run)
-    _track("jobs in processes", [process_job], "__init__", _submit)
     _track("subprocesses", _CLASSES, "_execute_child", _start_process)
     _wrap(BaseProcess, "start", _start_process)
     _wrap(asyncio.subprocess.Process, "__init__", _start_process)  # uvloop does not use Popen.
     if loop is not None:  # The object changes only if another tool has replaced the method there.
         _track("tasks", [type(loop), loop], "create_task", _create_task)
+
+
+def install_for_jobs() -> None:
+    thread_job, process_job = (getattr(pool, "_WorkItem", None) for pool in (thread, process))
+    _track("jobs in threads", [thread_job], "__init__", _submit)
+    _track("the children of jobs", [thread_job], "run", _run)
+    _track("jobs in processes", [process_job], "__init__", _submit)
     if "anyio" in sys.modules:
         backends = []
         with suppress(ImportError, AttributeError):
@@ -144,7 +152,7 @@ def _add_job(function: object, future: Future[Any]) -> tuple[Scope, ...]:
 
 async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any) -> object:
     """anyio waits for its thread only if one of its own cancel scopes cancels the task."""
-    future: Future[None] = Future()
+    future = AnyioJob()
 
     def job(*args: Any) -> object:
         if not future.set_running_or_notify_cancel():
@@ -158,6 +166,7 @@ async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any)
     try:
         return await run(job if _add_job(func, future) else func, *more, **keywords)
     finally:
+        future.is_awaited = False
         future.cancel()  # Only if it has not started.
 
 

@@ -3,7 +3,7 @@
 import os
 
 from coord.client.session import Authority, LeaseTracker
-from coord.interfaces import Clock
+from coord.interfaces import Clock, MemberMs
 from coord.system.host_clock import PauseMeter
 
 
@@ -29,6 +29,13 @@ class Ownership:
     def inherited(self) -> bool:
         """True in a forked child."""
         return os.getpid() != self._pid
+
+    @property
+    def may_keep_slot(self) -> bool:
+        return self._tracker.may_keep_slot
+
+    def stop_counts_from(self) -> MemberMs:
+        return self._tracker.stop_counts_from()
 
     def left_ms(self) -> int:
         """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has

@@ -27,7 +27,7 @@ def lock(
     group: str, *, timeout_ms: int | None = None, **options: Unpack[LockOptions]
 ) -> "AsyncLock":
     """Holds one of the group's slots for the duration of an `async with` block, or of each call
-    of the coroutine function that it decorates.
+    of the coroutine function that it decorates. That gets its grant from `coord.current_grant`.
 
     >>> async def report():
     ...     async with coord.lock("payments", timeout_ms=30_000) as grant:
@@ -47,11 +47,16 @@ def lock(
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
     LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
     `release_timeout`. A block that does not end then ends the process, as a member's work does.
-    The release also waits for the jobs, tasks, threads and processes that the block has started.
+    After an outage, it may run on if the SDK can take the lock again in time.
+
+    The lock is released when the block ends, except that it waits for a job in a thread that the
+    block was awaiting when it was cancelled. With `track_work=True` it waits for all jobs, tasks,
+    threads and processes that the block has started, and with `track_work=False` for nothing.
 
     The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
-    `host_clock`, `open_timeout_ms`, `end_stuck_callbacks` and `track_work`. If `timeout_ms` is
-    above 0, it is also the default of `open_timeout_ms`, but at least 5 s.
+    `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. Their defaults are read from the
+    environment each time that the lock is entered. If `timeout_ms` is above 0, it is also the
+    default of `open_timeout_ms`, but at least 5 s.
     """
     return AsyncLock(group, timeout_ms, options, calling_module())
 
@@ -139,7 +144,7 @@ class AsyncLock(Lock[asyncio.Event]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        use = self._leave()
+        use = self._leave(error)
         interrupted = self._interrupters.pop(use).end()
         if use.inherited or asyncio._get_running_loop() is None:  # The coroutine was discarded.
             return

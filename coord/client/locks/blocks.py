@@ -10,12 +10,13 @@ from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import replace
 from math import ceil, inf
-from typing import Generic, NamedTuple, TypedDict, TypeVar
+from typing import Any, Generic, NamedTuple, TypedDict, TypeVar
 
 from coord.client.callbacks import libraries, origins, tracking
 from coord.client.callbacks.calls import Call
 from coord.client.callbacks.scope import Scope, current_scopes
 from coord.client.locks.connections import Target
+from coord.client.locks.jobs import AwaitedJobs
 from coord.client.locks.use import LockRequest, LockUse
 from coord.client.records import Grant
 from coord.client.runtime.fork import require_usable_grpc
@@ -60,6 +61,7 @@ class LockGrant(Grant, Generic[Event]):
 
     stop: Event
     _use: LockUse
+    _name: str
 
     def is_held(self) -> bool:
         """Whether the block may still work. Each call compares the clock with the lease's deadline,
@@ -76,7 +78,7 @@ class LockGrant(Grant, Generic[Event]):
         return Grant, (self.group, self.slot, self.term)
 
 
-def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> LockRequest:
+def check_arguments(group: str, timeout_ms: int | None, options: LockOptions) -> None:
     if unknown := options.keys() - LockOptions.__optional_keys__:
         raise TypeError(f"lock() got an unexpected keyword argument '{min(unknown)}'")
     if not isinstance(group, str) or not group:
@@ -90,6 +92,10 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
         raise InvalidArgument(
             f"min_hold_ms must be from 0 to {MIN_HOLD_MAX_MS} (7 days), not {min_hold_ms!r}"
         )
+
+
+def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> LockRequest:
+    """Reads the environment, which may not be set yet when a module creates its locks."""
     tls = options.get("tls")
     target = Target(
         endpoints=tuple(endpoints_or_default(options.get("endpoints"), has_tls=tls is not None)),
@@ -107,7 +113,7 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
         open_timeout_ms=options.get("open_timeout_ms", open_timeout_ms),
         end_stuck_callbacks=options.get("end_stuck_callbacks", True),
         create=bool(options.get("create")),
-        min_hold_ms=ceil(min_hold_ms),
+        min_hold_ms=ceil(options.get("min_hold_ms", 0)),
     )
 
 
@@ -148,6 +154,25 @@ class _Caller(NamedTuple):
 _enclosing: ContextVar[tuple[tuple[LockUse, _Caller], ...]] = ContextVar("locks", default=())
 """The uses that this code or the code that started it has entered. Some may have ended. A thread's
 identity is not enough: a pool may enter a block for one request, and then serve the next."""
+_grants: weakref.WeakValueDictionary[LockUse, LockGrant[Any]] = weakref.WeakValueDictionary()
+
+
+def current_grant(group: str | None = None) -> LockGrant[Any]:
+    """The grant of the innermost lock around this code, or of the lock with this name. A function
+    that is decorated with `coord.lock` or `coord.sync.lock` gets its term and `stop` from it.
+
+    It follows context variables, so it also works in the block's tasks and in `asyncio.to_thread`.
+    Raises InvalidArgument outside such a block, and after its end.
+    """
+    for use, _ in reversed(_enclosing.get()):
+        grant = _grants.get(use)
+        if grant is not None and not use.ended and group in (None, grant._name):
+            return grant
+    which = "a lock" if group is None else f"the lock {group!r}"
+    raise InvalidArgument(
+        f"this code does not run under {which}: call current_grant() in the decorated function "
+        f"or the block, and pass the grant to other threads"
+    )
 
 
 class Lock(Generic[Event]):
@@ -157,15 +182,14 @@ class Lock(Generic[Event]):
         self, group: str, timeout_ms: int | None, options: LockOptions, module: str
     ) -> None:
         """`module` takes the lock, so its package is not a library."""
-        self._module, self._track = module, options.get("track_work", True)
+        check_arguments(group, timeout_ms, options)
+        self._module, self._track = module, options.get("track_work")
         self._arguments = group, timeout_ms, options
-        """A decorated function reads the environment at each call, not when it is defined."""
-        self._request = lock_request(group, timeout_ms, options)
         self._entered: dict[LockUse, tuple[_Caller, LockGrant[Event]]] = {}
 
     def _next_request(self) -> LockRequest:
         require_usable_grpc()
-        request, caller = self._request, _Caller.current()
+        request, caller = lock_request(*self._arguments), _Caller.current()
         holders = [
             holder
             for use, holder in _enclosing.get()
@@ -186,23 +210,32 @@ class Lock(Generic[Event]):
                 group=granted.group,
             )
         grant: LockGrant[Event] = LockGrant(granted.group, granted.slot, granted.term)
-        vars(grant).update(stop=stop, _use=use)
+        vars(grant).update(stop=stop, _use=use, _name=self._arguments[0])
+        _grants[use] = grant
         # A KeyboardInterrupt can strike between the block and the first line of `__exit__`.
         weakref.finalize(grant, _release_forgotten, use).atexit = False
         caller = _Caller.current()
         _enclosing.set((*(one for one in _enclosing.get() if not one[0].ended), (use, caller)))
         self._entered[use] = caller, grant
-        if self._track:
-            loop = asyncio.get_running_loop() if isinstance(stop, asyncio.Event) else None
-            tracking.install(loop)
-            use.scope = Scope(loop, libraries.top_level_package(self._module), is_work=True)
+        use.scope = self._new_scope(is_async=isinstance(stop, asyncio.Event))
+        if use.scope is not None:
             outer: list[Scope] = [
                 one for one in current_scopes.get() if one.package or isinstance(one, Call)
             ]
             current_scopes.set((*outer, use.scope))  # Without the locks that have been released.
         return grant
 
-    def _leave(self) -> LockUse:
+    def _new_scope(self, *, is_async: bool) -> Scope | None:
+        if self._track:
+            loop = asyncio.get_running_loop() if is_async else None
+            tracking.install(loop)
+            return Scope(loop, libraries.top_level_package(self._module), is_work=True)
+        if self._track is None and is_async:
+            tracking.install_for_jobs()
+            return AwaitedJobs(libraries.top_level_package(self._module))
+        return None
+
+    def _leave(self, error: BaseException | None = None) -> LockUse:
         """Begins the release of the caller's innermost use."""
         caller, entered = _Caller.current(), self._entered.copy()
         own = [use for use, _ in _enclosing.get() if use in entered and entered[use][0] == caller]
@@ -210,10 +243,12 @@ class Lock(Generic[Event]):
         uses = own[-1:] or list(entered)
         if len(uses) != 1:
             raise InvalidArgument(
-                f"cannot tell which use of the lock '{self._request.group}' has ended: leave it "
+                f"cannot tell which use of the lock '{self._arguments[0]}' has ended: leave it "
                 f"where it was entered, or call lock() for each use"
             )
         current_scopes.set(tuple(one for one in current_scopes.get() if one is not uses[0].scope))
+        if isinstance(scope := uses[0].scope, AwaitedJobs):
+            scope.block_ended(error)
         uses[0].end()
         del self._entered[uses[0]]
         return uses[0]

@@ -69,7 +69,7 @@ class KeptConnection(SharedConnection):
         pool.endpoints = self._pool.endpoints
         return pool
 
-    async def holders(self, group: str) -> list[str]:
+    async def holders(self, group: str) -> dict[int, str]:
         """Asks one node who holds the group's slots now. Raises CoordError."""
         pool = self._pool
         assert pool is not None
@@ -78,7 +78,7 @@ class KeptConnection(SharedConnection):
         response = await call_past_refusals(
             pool, endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
         )
-        return [member.id for member in response.members if member.slots]
+        return {slot: member.id for member in response.members for slot in member.slots}
 
     async def close(self) -> None:
         streams, self._streams = [one.stream for one in self._streams.values()], {}

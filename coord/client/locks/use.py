@@ -1,8 +1,6 @@
 """One use of a lock: a member that joins, holds one slot while a block runs, and leaves.
 
-To the member, the block is an `on_demote` that has not returned. So the slot is not released while
-the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`). What
-the block has started counts as a part of it.
+What still runs in the block's `scope` counts as a part of the block.
 """
 
 import asyncio
@@ -10,12 +8,11 @@ import atexit
 import contextvars
 import os
 import shlex
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
-from math import inf
 
 from coord.client.aio import Member
 from coord.client.callbacks.calls import current_call
@@ -25,12 +22,13 @@ from coord.client.callbacks.watchdog import watchdog
 from coord.client.locks import deadlocks
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
+from coord.client.locks.holding import Holding
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
+from coord.client.locks.tracker import LockTracker
 from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.runtime.timers import DeadlineTimer
-from coord.client.session import LeaseTracker
 from coord.errors import Conflict, CoordError, LockTimeout, NotFound, Unavailable
 from coord.system import monotonic_s
 from coord.system.logqueue import sdk_logger
@@ -86,22 +84,23 @@ class LockUse:
         self.why_lost = ""
         """Why another holder may have begun before the block ended."""
         self.scope: Scope | None = None
-        """Set when the block begins, unless `track_work` is off."""
+        """Set when the block begins, if the release may have to wait for what that starts."""
         self._waiter = deadlocks.Waiter(request.group)
         self._has_waited_long = False
         """The release timeout has passed since the block ended."""
-        self._overdue_s = inf
-        """When the release timeout ends, once the member has been demoted."""
         self._on_stop: Callable[[bool], object] | None = on_stop
         self._loop = shared_loop()
         self._pid = os.getpid()
-        self._tracker = LeaseTracker()
+        self._tracker = LockTracker()
         self._task: asyncio.Task[None] | None = None
         self._member: Member | None = None
+        """The one that has the block's term. `_holding` may replace it with another."""
+        self._holding: Holding | None = None
         self._grant: Grant | None = None
         self._session: bytes | None = None
         self._failure: Exception | None = None
         self._lease_timer: DeadlineTimer | None = None
+        self._overdue_timer: asyncio.TimerHandle | None = None
         self._leaving = asyncio.Event()
 
     @property
@@ -161,7 +160,7 @@ class LockUse:
             self.scope.package = ""  # Nothing is recorded any more.
         if released := _outlasting.pop(self, None):
             released.set_result(None)
-        self._member = self._task = self._on_stop = None
+        self._member = self._holding = self._task = self._on_stop = None
         error = None if task.cancelled() else task.exception()
         if error is not None and self._grant is not None:
             log.error("the lock '%s' was not released", self.request.group, exc_info=error)
@@ -188,35 +187,39 @@ class LockUse:
     async def _run(self) -> None:
         request = self.request
         with connections.borrow(request.target) as connection:
-            member = self._member = connection.member(
-                request.group,
-                new_member_id(),
-                capacity=1,
-                open_timeout_ms=request.open_timeout_ms,
-                end_stuck_callbacks=request.end_stuck_callbacks,
-                tracker=self._tracker,
-            )
-            member._callbacks = (None, self._on_demote, None)  # Saves the check of its signature.
-            member._witness = ""  # It would remember every use for as long as the process lives.
+            member = self._member = self._new_member(connection, self._tracker)
             waits = request.timeout_ms != 0 and not request.nested
             request_lock(member, wait=waits, create=request.create, min_hold_ms=request.min_hold_ms)
             try:
                 self._grant = await self._acquire(member, connection)
                 self._session = self._tracker.session
                 note_acquired(member)
+                self._holding = self._hold(connection, member, self._grant)
                 _waiters.discard(self._waiter)
                 self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
-                member._require_runner().callbacks.on_demote = None  # The block has ended.
             except Exception as error:
                 self._failure = error
                 raise
             finally:
                 self._leaving.set()
-                if self._lease_timer is not None:
-                    self._lease_timer.cancel()
-                await member._begin_closing()  # Unlike `close`, it can be cancelled.
+                for timer in filter(None, (self._lease_timer, self._overdue_timer)):
+                    timer.cancel()
+                # Unlike `Member.close`, these can be cancelled.
+                await (self._holding.close() if self._holding else member._begin_closing())
+
+    def _new_member(self, connection: KeptConnection, tracker: LockTracker) -> Member:
+        member = connection.member(
+            self.request.group,
+            new_member_id(),
+            capacity=1,
+            open_timeout_ms=self.request.open_timeout_ms,
+            end_stuck_callbacks=self.request.end_stuck_callbacks,
+            tracker=tracker,
+        )
+        member._witness = ""  # It would remember every use for as long as the process lives.
+        return member
 
     # Acquiring.
 
@@ -256,7 +259,7 @@ class LockUse:
             holders = [owner.member for owner in runner.owners.values()]
             if timeout_ms or not holders:  # The roles of a member that has waited may be old.
                 with suppress(CoordError):
-                    holders = await connection.holders(request.group)
+                    holders = list((await connection.holders(request.group)).values())
             if member.member in holders:
                 await until(granted, max(UNEXPLAINED_MS, left_ms(request.open_timeout_ms)))
         while not (terms := member.terms()) and timeout_ms is None:
@@ -326,6 +329,20 @@ class LockUse:
 
     # Holding.
 
+    def _hold(self, connection: KeptConnection, member: Member, grant: Grant) -> Holding:
+        async def is_vacant(slot: int) -> bool:
+            return slot not in await connection.holders(member.group)
+
+        return Holding(
+            member=member,
+            grant=grant,
+            create=self.request.create,
+            min_hold_ms=self.request.min_hold_ms,
+            new_member=lambda: self._new_member(connection, LockTracker()),
+            is_vacant=is_vacant,
+            on_demote=self._on_demote,
+        )
+
     def _watch_lease(self, runner: SessionRunner) -> None:
         """Asks the block to end when a quarter of the lease is left, as for a member's work."""
         now, at = runner.clock.member_ms(), runner.stop_at_ms(runner.ownership.lease_ms // 4)
@@ -340,29 +357,25 @@ class LockUse:
         member, grant, tracker = self._member, self._grant, self._tracker
         if member is None or grant is None or self.why_lost:
             return
-        if not member.lease_left_ms():
+        if not member.lease_left_ms() or (tracker.stopping and tracker.may_keep_slot):
             self.why_lost = "the lease ran out: no heartbeat was acknowledged in time"
         elif tracker.session != self._session or not tracker.owns(grant.slot, grant.term):
             self.why_lost = why or "the session has ended"
 
-    def _on_demote(self, grant: Grant) -> Awaitable[None] | None:
-        if grant != self._grant or self._leaving.is_set():
-            return None
+    def _on_demote(self, grant: Grant) -> None:
+        if self._leaving.is_set():
+            return
         if (call := current_call()) is not None:
             call.name = f"the block that holds the lock '{grant.group}'"
             if self.ended:
                 call.name = f"the work that was started by {call.name}"
-        self._overdue_s = self._loop.time() + self._tracker.release_timeout_ms / 1000
         self._check_loss(grant.why)
         self._ask_to_stop(grant.why, urgent=bool(self.why_lost))
-        return self._await_block(grant.why)
-
-    async def _await_block(self, why: str) -> None:
-        overdue = self._loop.call_at(self._overdue_s, lambda: self._ask_to_stop(why, urgent=True))
-        while not self._leaving.is_set():
-            with suppress(asyncio.CancelledError):  # That would not have stopped the block.
-                await self._leaving.wait()
-        overdue.cancel()
+        if not self.why_lost:
+            self._overdue_timer = self._loop.call_later(
+                self._tracker.release_timeout_ms / 1000,
+                lambda: self._ask_to_stop(grant.why, urgent=True),
+            )
 
     def _ask_to_stop(self, why: str, *, urgent: bool) -> None:
         if self._on_stop is None or (self.ended and self not in _outlasting):
@@ -378,14 +391,14 @@ class LockUse:
     # After the block.
 
     def _await_started(self, scope: Scope, since_s: float, logged: bool = False) -> None:
-        """Keeps the lock while anything runs that the block has started, as a member stays primary
-        when its work returns."""
+        """Keeps the lock while anything runs in the scope."""
         group, waited_ms = self.request.group, (self._loop.time() - since_s) * 1000
         waiting = deadlocks.waiting(scope, _waiters, group)
         running = [item for item in scope.running() if item.started not in waiting]
         self._has_waited_long = waited_ms >= self._tracker.release_timeout_ms
         names = ", ".join(map(str, running[:5]))
-        gives_up = self._loop.time() >= self._overdue_s and not self.request.end_stuck_callbacks
+        is_overdue = self._holding is not None and self._holding.is_overdue()
+        gives_up = is_overdue and not self.request.end_stuck_callbacks
         if not running or self._is_deadlocked() or gives_up or self._leaving.is_set():
             if running:
                 log.error("the lock '%s' is released before %s has ended. %s", group, names, REMEDY)
