@@ -23,6 +23,9 @@ from coord.config import Config, load
 from coord.config.schema import Client, path_for_node
 from coord.errors import ConfigError, InvalidArgument
 
+fallback_endpoints: list[str] | None = None
+"""Set within `coord.testing.Locks`, so that code under test needs no variable."""
+
 
 class ConnectionOptions(TypedDict):
     """Keyword arguments that every member, client and lock takes."""
@@ -61,8 +64,8 @@ def from_environment(endpoints: str | Sequence[str] | None = None) -> Connection
     )
     _check_tls(found)
     _check_token(found.token)
-    if endpoints is None and config and not os.environ.get(ENDPOINTS_VARIABLE):
-        endpoints = [node.api for node in config.nodes]
+    if endpoints is None and not os.environ.get(ENDPOINTS_VARIABLE):
+        endpoints = [node.api for node in config.nodes] if config else fallback_endpoints
     cluster = os.environ.get(CLUSTER_VARIABLE, "")
     try:
         expected_cluster("")

@@ -28,6 +28,20 @@ class InMemoryCoordinator:
         self._open = member_pb2.Open()
         self._index = 0
 
+    def open_session(self, request: member_pb2.Open) -> None:
+        self._open.CopyFrom(request)
+        self.session = request.request_id.encode()
+        self.owned.clear()
+        self._send(
+            opened={
+                "session_id": self.session,
+                "lease": LEASE,
+                "heartbeat": LEASE / 3,
+                "lock": bool(request.lock),
+                "has_min_hold": request.HasField("min_hold"),
+            }
+        )
+
     def grant(self, slot: int, term: int) -> None:
         self.owned[slot] = self.last_terms[slot] = term
         self._send_roles()
@@ -50,12 +64,7 @@ class InMemoryCoordinator:
     def handle(self, request: member_pb2.SessionRequest) -> None:
         match request.WhichOneof("kind"):
             case "open":
-                self._open.CopyFrom(request.open)
-                self.session = request.open.request_id.encode()
-                self.owned.clear()
-                self._send(
-                    opened={"session_id": self.session, "lease": LEASE, "heartbeat": LEASE / 3}
-                )
+                self.open_session(request.open)
             case "beats":
                 acks = [
                     {"session_id": beat.session_id, "sequence": beat.sequence}

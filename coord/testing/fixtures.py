@@ -7,6 +7,7 @@ import pytest
 
 if TYPE_CHECKING:
     from coord.testing.cluster import Cluster
+    from coord.testing.locks import Locks
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -14,6 +15,15 @@ def pytest_configure(config: pytest.Config) -> None:
         "markers",
         "coord_cluster(nodes, groups, settings): configures the fixture of that name",
     )
+
+
+@pytest.fixture
+def coord_locks() -> Iterator["Locks"]:
+    """A new `coord.testing.Locks` for this test, sync or async."""
+    from coord.testing.locks import Locks
+
+    with Locks() as locks:
+        yield locks
 
 
 @pytest.fixture

@@ -1,9 +1,11 @@
 """coord.testing's real cluster, and its pytest plugin in a project of its own."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +13,7 @@ import coord
 from coord.errors import CoordError, InvalidArgument, Unavailable
 from coord.testing import Cluster
 
+GUIDE = Path(__file__).parents[2] / "docs/how-to/sdk-testing.md"
 CONFTEST = """
 import coord.testing
 
@@ -53,16 +56,18 @@ def python(*arguments, cwd, **variables):
 
 
 @pytest.mark.slow
-def test_the_fixture_works_in_another_project_under_xdist_without_pytest_asyncio(tmp_path):
+def test_the_fixtures_work_in_another_project_under_xdist_without_pytest_asyncio(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_service.py").write_text(TESTS)
+    (example,) = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)
+    (tmp_path / "test_reports.py").write_text(example)
     output = python(
         *("-m", "pytest", "-p", "xdist", "-n", "2", "-W", "error", "--strict-markers"),
         f"--basetemp={tmp_path / 'temporary'}",
         cwd=tmp_path,
         PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",
     )
-    assert "2 passed" in output
+    assert "5 passed" in output
 
 
 @pytest.mark.slow

@@ -117,6 +117,10 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
     )
 
 
+request_in_tests: Callable[[str, int | None, LockOptions], LockRequest] | None = None
+"""Replaces `lock_request` within `coord.testing.Locks`."""
+
+
 def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
@@ -189,7 +193,7 @@ class Lock(Generic[Event]):
 
     def _next_request(self) -> LockRequest:
         require_usable_grpc()
-        request, caller = lock_request(*self._arguments), _Caller.current()
+        request, caller = (request_in_tests or lock_request)(*self._arguments), _Caller.current()
         holders = [
             holder
             for use, holder in _enclosing.get()

@@ -7,6 +7,7 @@ and the old one's `on_demote` returns when the new one has it. So some member's 
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context
@@ -92,7 +93,7 @@ class Holding:
                     except CoordError as error:
                         log.debug("the lock '%s' was not taken again: %s", self.grant.group, error)
                     await self._close_others()
-                    await asyncio.sleep(RETRY_S * 2 * self.member._rng.fraction())
+                    await sleep(RETRY_S * 2 * self.member._rng.fraction())
             finally:
                 checking.cancel()
 
@@ -135,7 +136,7 @@ class Holding:
                 if await self.is_vacant(self.grant.slot):
                     latest_ms = self._min_hold_ends_ms - tracker.release_timeout_ms
                     tracker.note_unused(min(asked_ms, latest_ms))
-            await asyncio.sleep(RETRY_S)
+            await sleep(RETRY_S)
             asked_ms = self._clock.member_ms()
 
 

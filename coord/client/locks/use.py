@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
 from coord.client.aio import Member
@@ -58,6 +58,8 @@ class LockRequest:
     end_stuck_callbacks: bool
     create: bool
     min_hold_ms: int
+    connection: KeptConnection | None = None
+    """From `coord.testing`, in place of one to `target`."""
     nested: bool = False
     """The caller itself holds this lock, so it must not wait."""
     inside_holder: bool = False
@@ -185,8 +187,8 @@ class LockUse:
         self._answer(self._failure)
 
     async def _run(self) -> None:
-        request = self.request
-        with connections.borrow(request.target) as connection:
+        request, own = self.request, self.request.connection
+        with nullcontext(own) if own else connections.borrow(request.target) as connection:
             member = self._member = self._new_member(connection, self._tracker)
             waits = request.timeout_ms != 0 and not request.nested
             request_lock(member, wait=waits, create=request.create, min_hold_ms=request.min_hold_ms)
