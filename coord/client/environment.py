@@ -1,7 +1,7 @@
 """Finds the connection's settings in the COORD_* variables, for the SDK and for `coordctl`.
 
 A variable overrides the file that COORD_CONFIG names, and replaces only its own setting. See
-docs/how-to/settings.md.
+docs/reference/cli.md.
 """
 
 import os
