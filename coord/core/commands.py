@@ -16,6 +16,7 @@ from coord.core.ids import (
     Handle,
     LogIndex,
     MemberId,
+    SessionId,
     SlotIndex,
     Term,
     WallMs,
@@ -54,6 +55,16 @@ class Open:
     at_ms: WallMs = WallMs(0)
     holds_ended: tuple[Term, ...] = field_since(levels.LOCK_LEVEL, ())
     """For a lock, the leader adds the terms of the vacant slots whose `hold` it has waited for."""
+
+
+@command_since(levels.CLAIM_LEVEL)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Claim:
+    """Makes this alias the only ID of its session, unless that is in use."""
+
+    request_id: str
+    alias: SessionId
+    at_ms: WallMs = WallMs(0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -534,6 +545,7 @@ Command: TypeAlias = (
     Found
     | Barrier
     | Open
+    | Claim
     | Renew
     | Transfer
     | AskRelease

@@ -8,8 +8,9 @@ MemberId = NewType("MemberId", str)
 NodeName = NewType("NodeName", str)
 
 SessionId = NewType("SessionId", bytes)
-"""16 random bytes. Only the member is given them, and they authenticate requests for its
-session."""
+"""Random bytes. Only the member is given them, and they authenticate requests for its session."""
+SESSION_ID_BYTES: Final = 16
+"""An alias is longer (see `coord.core.claims`)."""
 
 Handle = NewType("Handle", int)
 """A session's number in the cluster, assigned by the state machine and never reused. 0: none."""

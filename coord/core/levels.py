@@ -57,6 +57,8 @@ DOWNTIME_LEVEL = 12
 """Renewals have a time, and transitions account for outages of the nodes."""
 COPY_LEVEL = 12
 """Receipts tell a copy of the cluster at other addresses from a rollback."""
+CLAIM_LEVEL = 12
+"""A session can be claimed under an alias, and keeps its terms."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""

@@ -12,9 +12,11 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import admin_pb2, member_pb2, types_pb2
+from coord.core.claims import ALIAS_BYTES
 from coord.core.ids import (
     NAME,
     NAME_RULE,
+    SESSION_ID_BYTES,
     GroupName,
     Handle,
     LogIndex,
@@ -53,7 +55,6 @@ LATEST_MS: Final = 253_402_128_000_000
 """9999-12-30, which JSON and `datetime` can represent in every time zone."""
 NUMBER_MAX: Final = (1 << 63) - 1
 """The largest number that the stored formats hold."""
-SESSION_ID_BYTES: Final = 16
 DETAILED_SLOTS_MAX: Final = 16
 """In a larger group each owner's `state_detail` is given once, or the message could be 20 MB."""
 
@@ -133,7 +134,8 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
     if not 0 <= min_hold_ms <= MIN_HOLD_MAX_MS:
         raise InvalidArgument("min_hold must be from 0 to 7 days", field="min_hold")
     # A token of the wrong length is treated like a wrong one: the session does not resume.
-    resume = request.resume_token if len(request.resume_token) == SESSION_ID_BYTES else b""
+    token = request.resume_token
+    resume = token if len(token) in (SESSION_ID_BYTES, ALIAS_BYTES) else b""
     return Opening(
         id=session,
         group=GroupName(request.group),

@@ -27,6 +27,7 @@ from coord.core.commands import (
     AskRelease,
     Barrier,
     CheckReceipt,
+    Claim,
     Command,
     Configure,
     DeleteGroup,
@@ -62,6 +63,7 @@ from coord.core.commands import (
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed
 from coord.core.fsm import (
     admin,
+    claims,
     configure,
     failsafe,
     locks,
@@ -193,6 +195,7 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
 _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     Found: admin.bootstrap,
     Open: locks.open_any_session,
+    Claim: claims.claim,
     EndMinHold: locks.end_min_hold,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,

@@ -13,6 +13,7 @@ stream has one write in progress at a time, so heartbeats are read in between.
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from coord.api.v1 import member_pb2, types_pb2
@@ -111,6 +112,8 @@ class Outbox:
         """Release, drill and redirect requests. They are written after the roles, so that a member
         knows the term that a request refers to."""
         self._expected: set[SessionId] = set()
+        self.aliases: dict[SessionId, SessionId] = {}
+        """By original id: the sessions that this stream's member knows only under an alias."""
         self._redirected = False
         self._checks_until_waiting = 0
         """0: the client expects no Waiting."""
@@ -154,7 +157,7 @@ class Outbox:
     def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        if not self._has_moved(session.id):
+        if not self._has_moved(session.id) and session.id not in self.aliases:
             self.queue_release(release_to_proto(session, slot, term, timeout_ms, reason))
 
     def _has_moved(self, session: SessionId) -> bool:
@@ -166,8 +169,9 @@ class Outbox:
         self.unacked.pop(session, None)
         self._renewed_elsewhere.pop(session, None)
         self._pending_roles.pop(session, None)
-        message = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
-        self._put(self._lifecycle, Response(closed=message))
+        if not self.aliases.pop(session, None):
+            message = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
+            self._put(self._lifecycle, Response(closed=message))
         self._on_closed(session)
 
     def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
@@ -194,7 +198,8 @@ class Outbox:
 
     def resume(self, session: SessionId) -> bool:
         """The session is in use on this stream. Returns whether it may have missed messages."""
-        return self._renewed_elsewhere.pop(session, 0) >= MOVED_RENEWALS
+        had_alias = self.aliases.pop(session, None) is not None
+        return self._renewed_elsewhere.pop(session, 0) >= MOVED_RENEWALS or had_alias
 
     def allow_waiting(self) -> None:
         """Heartbeats have arrived whose sender accepts a Waiting message."""
@@ -217,13 +222,19 @@ class Outbox:
 
     def queue_opened(self, session: Session) -> None:
         self._expected.discard(session.id)
-        self.resume(session.id)
+        self._renewed_elsewhere.pop(session.id, None)
+        if alias := self.aliases.get(session.id):
+            session = replace(session, id=alias)
         self._put(self._lifecycle, Response(opened=opened_to_proto(session, self._heartbeat_ms)))
-        self.queue_roles(session)
+        if alias:  # Encoded now, because this handle owns nothing after the claim.
+            self._put(self._lifecycle, Response(roles=self._roles.encode(session)))
+        else:
+            self.queue_roles(session)
 
     def queue_roles(self, session: Session) -> None:
-        self._pending_roles[session.id] = session
-        self._wake()
+        if session.id not in self.aliases:
+            self._pending_roles[session.id] = session
+            self._wake()
 
     def discard_roles(self, session: Session) -> None:
         """Drops the queued roles: the member has shown that it has the current ones."""

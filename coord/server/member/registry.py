@@ -3,11 +3,11 @@
 from math import inf
 from typing import Final
 
-from coord.core.ids import SessionId
+from coord.core.claims import ALIAS_BYTES
+from coord.core.ids import SESSION_ID_BYTES, SessionId
 from coord.errors import InvalidArgument, TooMuch
 from coord.node.interface import Coordinator, MemberStream
 from coord.server.member.ownership import owned_session, required_identity
-from coord.wire.api import SESSION_ID_BYTES
 
 SESSIONS_MAX: Final = 5_000
 """Sessions per stream. It leaves room for an agent with a thousand members but stops a flood of
@@ -27,15 +27,19 @@ class StreamRegistry:
     def is_attached(self, stream: MemberStream, session: SessionId) -> bool:
         return self._stream_of.get(session) is stream and session not in self._unverified
 
+    def is_routed(self, stream: MemberStream, session: SessionId) -> bool:
+        """Like `is_attached`, but also before the session has started."""
+        return self._stream_of.get(session) is stream
+
     def attach(self, stream: MemberStream, session: SessionId, limit: int = SESSIONS_MAX) -> None:
         """Sends the updates for `session` to `stream` from now on.
 
         Raises TooMuch, InvalidArgument, or PermissionDenied if another identity opened the session.
         """
-        if len(session) != SESSION_ID_BYTES:
+        if len(session) not in (SESSION_ID_BYTES, ALIAS_BYTES):
             raise InvalidArgument(
-                f"a session id has {SESSION_ID_BYTES} bytes, not {len(session)}; send the id from "
-                f"the Opened message"
+                f"a session id has {SESSION_ID_BYTES} or {ALIAS_BYTES} bytes, not {len(session)}; "
+                f"send the id from the Opened message"
             )
         applied = owned_session(self._coordinator.state, session)
         identity = "" if applied else required_identity()

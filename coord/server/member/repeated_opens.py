@@ -1,14 +1,17 @@
 """Decides whether an `Open` gets the session that its request id has opened.
 
 A retry must get it, and a second process must not. The request id cannot tell them apart, because
-generators with a fixed seed give every process the same ids.
+generators with a fixed seed give every process the same ids. If nothing else does either, the
+first to use its answer gets the session (see `coord.core.claims`).
 """
 
 from itertools import takewhile
 from operator import attrgetter
 
+from coord.core.claims import is_alias, is_in_use
 from coord.core.commands import Open
-from coord.core.ids import NO_SESSION
+from coord.core.ids import NO_SESSION, SessionId
+from coord.core.levels import CLAIM_LEVEL
 from coord.core.state import Opening, Outcome, Session, State
 from coord.errors import AlreadyExists, SessionLost
 
@@ -48,21 +51,23 @@ def _is_last_accepted(state: State, command: Open) -> bool:
     )
 
 
-def check_same_process(
-    state: State, found: Session | Opening, opening: Opening, sequence: int = 0
-) -> None:
-    """Raises AlreadyExists if another process has asked for this session, or uses it.
-
-    A process that has sent a heartbeat knows its session, and ignores the answer to a late copy of
-    its request. The exception is a unary call that carries both. Its retry has a higher `sequence`.
-    """
-    renewed = state.renewed[found.handle][1] if isinstance(found, Session) else 0
-    in_use = renewed > 0 and sequence <= renewed
+def check_same_process(state: State, found: Session | Opening, opening: Opening) -> None:
+    """Raises AlreadyExists if another process has asked for this session, or may be using it. A
+    process that knows its session ignores the answer to a late copy of its request."""
+    in_use = is_alias(found.id) or (isinstance(found, Session) and is_in_use(state, found))
     identities = {found.identity, opening.identity} - {""}
     if in_use or len(identities) > 1 or _description(found) != _description(opening):
         where = " ".join(filter(None, (found.address, found.incarnation))) or "an unnamed place"
         raise AlreadyExists(
             f"member '{opening.member}' of group '{opening.group}' is live elsewhere ({where}), "
             "and sent the same request id from there; give each process its own member id, and "
-            "take request ids from the operating system's random source"
+            "take request ids from the operating system's random source. If this is the retry of "
+            "a call that had a heartbeat too, open again when that lease has run out"
         )
+
+
+def id_for_copy(state: State, found: Session | Opening, opening: Opening) -> SessionId:
+    """The session id with which this copy of a request is answered."""
+    if found.id == opening.id or found.lock or state.feature_level < CLAIM_LEVEL:
+        return found.id
+    return SessionId(found.id + opening.id)

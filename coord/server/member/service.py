@@ -14,13 +14,14 @@ import asyncio
 import logging
 from collections.abc import Coroutine, Hashable, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from typing import Any, Final
 
 import grpc.aio
 
 from coord.api.v1 import failsafe_pb2, member_pb2, member_pb2_grpc
+from coord.core.claims import is_alias, is_unknown_alias, original_id
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
@@ -254,7 +255,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def _handle(
         self, raw: bytes, outbox: Outbox, *, queue_excess: bool
     ) -> member_pb2.SessionRequest | None:
-        """Handles a message with heartbeats. Returns any other message."""
+        """Handles a message with heartbeats. Returns any other message, and the heartbeats that
+        have to claim their sessions first."""
         clock, share = self._admission.clock, self._admission.excess
         tasks = self._streams[outbox]
         tasks.received_s = started_s = clock.engine_s()
@@ -269,7 +271,13 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             )
         if message.accept_waiting:
             outbox.allow_waiting()
-        renewals, excess = self._renewals.split(beats[:])
+        state, ready, command = self._coordinator.state, beats[:], None
+        if claims := [beat for beat in ready if is_unknown_alias(state, beat.session_id)]:
+            command = member_pb2.SessionRequest(beats=member_pb2.Beats(beats=claims))
+            ready = [beat for beat in ready if not is_unknown_alias(state, beat.session_id)]
+            if not ready:
+                return command
+        renewals, excess = self._renewals.split(ready)
         if renewals:
             self._load.count(id(outbox))
         await self._submit_heartbeats(renewals, outbox)
@@ -285,7 +293,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             share.charge(id(outbox), spent_s)
         elif excess:
             await self._submit_heartbeats(excess, outbox)
-        return None
+        return command
 
     async def _start_command(
         self, client: Hashable, request: member_pb2.SessionRequest, units: int, outbox: Outbox
@@ -293,7 +301,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         """Runs an open, release or close in a task, so that the heartbeats behind it do not wait.
         The stream is read no further while its client has too many pending."""
         opens = request.HasField("open")
-        if not opens:  # A bad open fails alone, and the stream continues.
+        # A bad open fails alone, and the stream continues. A heartbeat's long texts are cut.
+        if not (opens or request.HasField("beats")):
             validate_request(request)
         if not request.WhichOneof("kind"):
             raise InvalidArgument(
@@ -316,6 +325,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def _run_command(self, request: member_pb2.SessionRequest, outbox: Outbox) -> None:
         if request.HasField("open"):
             await self._open(request.open, outbox)
+        elif request.HasField("beats"):
+            await self._claim(request.beats.beats, outbox)
         elif request.HasField("released"):
             session = SessionId(request.released.session_id)
             await self._await_release(self._sessions.release(request.released), session, outbox)
@@ -349,6 +360,14 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             outbox.owes_reply = True
             self._acks.sample(session, sequence)
 
+    async def _claim(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
+        """An alias that comes too late is answered like any unknown session."""
+        with suppress(CoordError):  # The member's next heartbeat tries again.
+            aliases = [SessionId(beat.session_id) for beat in beats]
+            await self._sessions.claim(dict.fromkeys(aliases), OPEN_TIMEOUT_MS)
+            if outbox in self._streams:
+                await self._submit_heartbeats(beats, outbox)
+
     def _attach(self, session: SessionId, outbox: Outbox, mark: int) -> None:
         """Resumes a session on this stream and resends what the member may have missed.
 
@@ -374,12 +393,17 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             opened = await self._sessions.open(request, OPEN_TIMEOUT_MS)
             if outbox not in self._streams:
                 return  # The stream has ended. A retry on the next one finds the session.
+            answer = opened.id if isinstance(opened, Session) else opened
+            session = original_id(answer)
+            # A stream has one process, which would take a second id for a new session.
+            if is_alias(answer) and not self._registry.is_routed(outbox, session):
+                outbox.aliases.setdefault(session, answer)
             if isinstance(opened, Session):
-                self._registry.attach(outbox, opened.id)
-                outbox.queue_opened(opened)
+                self._registry.attach(outbox, session)
+                outbox.queue_opened(replace(opened, id=session))
             else:
-                outbox.expect_opened(opened)
-                self._registry.attach(outbox, opened)
+                outbox.expect_opened(session)
+                self._registry.attach(outbox, session)
         except CoordError as error:
             outbox.queue_open_failed(request, error)
 

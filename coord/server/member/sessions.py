@@ -3,15 +3,17 @@
 import asyncio
 import hashlib
 import hmac
-from collections.abc import Container
+from collections.abc import Collection, Container
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from coord.api.v1 import failsafe_pb2, member_pb2
+from coord.core.claims import claimable, is_unknown_alias, original_id
 from coord.core.commands import (
     AskedRelease,
     AskRelease,
+    Claim,
     Ending,
     EndPreparation,
     Open,
@@ -22,6 +24,7 @@ from coord.core.commands import (
 from coord.core.failsafe import STOPPED_KEPT
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
+    SESSION_ID_BYTES,
     GroupName,
     MemberId,
     SessionId,
@@ -52,11 +55,12 @@ from coord.server.member.ownership import check_owner, owned_session, required_i
 from coord.server.member.releases import ReleaseBatcher
 from coord.server.member.repeated_opens import (
     check_same_process,
+    id_for_copy,
     request_prefix,
     session_of_request,
 )
 from coord.server.rpc.auth import current_caller
-from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
+from coord.wire.api import NUMBER_MAX, opening_from_proto
 
 RELEASE_TIMEOUT_MS: Final = 30_000
 """Long enough to outlast an election, so that the slot moves as soon as there is a leader."""
@@ -81,20 +85,19 @@ class SessionCommands:
     def _now_ms(self) -> WallMs:
         return self._coordinator.cluster_clock.now_ms()
 
-    async def open(
-        self, request: member_pb2.Open, timeout_ms: int, sequence: int = 0
-    ) -> Session | SessionId:
+    async def open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         """Returns the session, or only its id if it is queued behind the member's previous one.
 
-        A retry gets the session of the first attempt. A withdrawn request ends that session and
-        raises SessionLost. `sequence` is that of a heartbeat in the same call. Raises Rejected,
-        Unavailable, OutcomeUnknown.
+        A retry gets the session of the first attempt, under an alias. A withdrawn request ends that
+        session and raises SessionLost. Raises Rejected, Unavailable, OutcomeUnknown.
         """
-        opened = await self._open(request, timeout_ms, sequence)
+        opened = await self._open(request, timeout_ms)
         if not request.withdrawn:
             return opened
         session = (
-            opened if isinstance(opened, Session) else await self._await_queued(request, opened)
+            opened
+            if isinstance(opened, Session)
+            else await self._await_queued(request, original_id(opened))
         )
         if session is not None:
             # A service's next start may have taken the session for its own. An expiry has no effect
@@ -116,9 +119,7 @@ class SessionCommands:
         session = self._coordinator.state.session_of(group, name)
         return session if session is not None and session.id == queued else None
 
-    async def _open(
-        self, request: member_pb2.Open, timeout_ms: int, sequence: int
-    ) -> Session | SessionId:
+    async def _open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         current_caller().check_group(request.group)
         opening = replace(
             opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES))),
@@ -158,12 +159,27 @@ class SessionCommands:
             found = session_of_request(self._coordinator.state, command, outcome)
         check_owner(found)
         try:
-            check_same_process(self._coordinator.state, found, opening, sequence)
+            check_same_process(self._coordinator.state, found, opening)
         except AlreadyExists as refusal:
             if request.withdrawn:
                 raise SessionLost("the request for a session was withdrawn") from None
             raise with_lease(refusal, self._coordinator.state, opening) from None
+        found = replace(found, id=id_for_copy(self._coordinator.state, found, opening))
         return found if isinstance(found, Session) else found.id
+
+    async def claim(self, aliases: Collection[SessionId], timeout_ms: int) -> None:
+        """Afterwards, each alias that has got its session is in this node's state. Raises
+        PermissionDenied, and the errors of `Coordinator.submit`."""
+        if not all(claimable(self._coordinator.state, alias) for alias in aliases):
+            await self._coordinator.read_barrier(timeout_ms=timeout_ms)  # This node may lag.
+        undecided = (alias for alias in aliases if claimable(self._coordinator.state, alias))
+        await asyncio.gather(*(self._claim(alias, timeout_ms) for alias in undecided))
+
+    async def _claim(self, alias: SessionId, timeout_ms: int) -> None:
+        owned_session(self._coordinator.state, original_id(alias))
+        request_id = f"member/{self._rng.token(12).hex()}"
+        command = Claim(request_id=request_id, alias=alias, at_ms=self._now_ms())
+        await self._coordinator.submit(command, timeout_ms=timeout_ms)
 
     async def _report_stopped(
         self,
@@ -391,6 +407,8 @@ class SessionCommands:
         return owned_session(self._coordinator.state, session)
 
     async def _require_session(self, session: SessionId) -> Session:
+        if is_unknown_alias(self._coordinator.state, session):
+            await self.claim([session], RELEASE_TIMEOUT_MS)
         found = await self.find(session)
         if found is None:
             raise SessionLost("the session has already ended; there is nothing to release")

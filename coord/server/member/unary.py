@@ -6,9 +6,11 @@ call returns as soon as its own heartbeat is committed.
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from coord.api.v1 import member_pb2
+from coord.core.claims import claimable, is_unknown_alias, original_id
 from coord.core.ids import NO_SESSION, LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
 from coord.errors import (
@@ -75,9 +77,7 @@ class UnaryHandler:
             async with asyncio.timeout(timeout_ms / 1000):
                 await self._check_owner(request)
                 if request.HasField("open") and not session:
-                    accepted = await self._sessions.open(
-                        request.open, timeout_ms, request.beat.sequence
-                    )
+                    accepted = await self._sessions.open(request.open, timeout_ms)
                     completed = "the session was accepted"
                     started = await self._wait_until_open(accepted)
                     response.opened.CopyFrom(outbox.opened_to_proto(started, self._heartbeat_ms))
@@ -93,6 +93,8 @@ class UnaryHandler:
                 elif request.HasField("exited"):
                     await self._sessions.end_exited(SessionId(request.exited.session_id))
                 elif request.HasField("beat"):
+                    if is_unknown_alias(self._coordinator.state, session):
+                        await self._sessions.claim([session], timeout_ms)
                     sequence = await self._submit_heartbeat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
                 if request.HasField("loss"):
@@ -129,6 +131,8 @@ class UnaryHandler:
     def _add_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:
         state = self._coordinator.state
         live = state.sessions.get(state.handles.get(session, NO_SESSION))
+        if response.HasField("opened") and (unclaimed := claimable(state, session)):
+            live = replace(unclaimed, id=session)
         if live is not None:
             response.roles.CopyFrom(self._roles.encode(live))
             response.release_requested.extend(self._roles.pending_releases(live))
@@ -136,13 +140,14 @@ class UnaryHandler:
     async def _wait_until_open(self, started: Session | SessionId) -> Session:
         if isinstance(started, Session):
             return started
-        self._attach(started)
-        await self._wait_for_ack(started, 0)
+        queued = original_id(started)
+        self._attach(queued)
+        await self._wait_for_ack(queued, 0)
         state = self._coordinator.state
-        session = state.sessions.get(state.handles.get(started, NO_SESSION))
+        session = state.sessions.get(state.handles.get(queued, NO_SESSION))
         if session is None:
             raise SessionLost("the session ended right after it started; open a new one")
-        return session
+        return replace(session, id=started)
 
     async def _submit_heartbeat(self, session: SessionId, beat: member_pb2.Beat) -> int:
         """Returns the committed sequence: this heartbeat's or a newer one."""

@@ -16,6 +16,7 @@ from copy import copy
 from dataclasses import dataclass, field
 
 from coord.core import invariants
+from coord.core.claims import original_id
 from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, SlotsChanged
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
@@ -267,7 +268,9 @@ class SafetyChecker:
         slot = slots[index]
         if slot.release:
             self.handovers.add((group, index, slot.term))
-        owner = f"{slot.last_member} (session {slot.owner})"
+        # A claim changes the handle. `promoted` checks that only one process uses the term.
+        session = original_id(state.sessions[slot.owner].id)
+        owner = f"{slot.last_member} (session {self._sessions.get(session, slot.owner)})"
         if self.owners.setdefault((group, index, slot.term), owner) != owner:
             self.fail(f"term {slot.term} of {group}/{index} has two owners")
         if (record := state.groups[group].failsafe) and record.former_term:

@@ -9,8 +9,9 @@ from functools import partial
 from typing import cast
 
 from coord.api.v1 import failsafe_pb2, member_pb2
-from coord.core.commands import Ending, Open, Release, Transfer
-from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
+from coord.core.claims import is_unknown_alias
+from coord.core.commands import Claim, Ending, Open, Release, Transfer
+from coord.core.ids import NO_SESSION, SESSION_ID_BYTES, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Outcome, Session
 from coord.errors import (
     AlreadyExists,
@@ -27,6 +28,7 @@ from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.repeated_opens import (
     check_same_process,
+    id_for_copy,
     request_prefix,
     session_of_request,
 )
@@ -35,7 +37,7 @@ from coord.server.member.sessions import handover_command, with_holder, with_lea
 from coord.sim.cluster.cpu import RESPONSE_COST, LimitedNode
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.rng import SimRandomSource
-from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
+from coord.wire.api import opening_from_proto
 
 Response = member_pb2.SessionResponse
 
@@ -59,6 +61,8 @@ class SessionHandler(MemberStream):
         self._deliver = send
         self._roles = RoleEncoder(cast(Coordinator, node.replica))  # It reads only `state`.
         self._expected: set[SessionId] = set()
+        self._answered: dict[SessionId, SessionId] = {}
+        """By original id: the id with which this stream answers the request for a session."""
         self._received: dict[SessionId, int] = {}
         """The newest heartbeat that came over this stream. Later ones are not acknowledged here."""
         self._taken: dict[tuple[SessionId, int], list[tuple[SlotIndex, Term]]] = {}
@@ -74,7 +78,7 @@ class SessionHandler(MemberStream):
                 if isinstance(self._node, LimitedNode):
                     self._node.load.count(self)
                 for heartbeat in request.beats.beats:
-                    self._heartbeat(heartbeat)
+                    self._after_claim(heartbeat.session_id, partial(self._heartbeat, heartbeat))
             case "open" if isinstance(self._node, LimitedNode):
                 self._node.loop.spawn(self._open_in_turn(self._node, request.open))
             case "open":
@@ -86,13 +90,27 @@ class SessionHandler(MemberStream):
                 )
                 self._submit(Transfer(releases=releases))
             case "close" if self._confirms_close:
-                self._close(SessionId(request.close.session_id))
+                session = SessionId(request.close.session_id)
+                self._after_claim(session, partial(self._close, session))
             case "close" if handle := handles.get(SessionId(request.close.session_id)):
                 self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
             case "failsafe" if handle := handles.get(SessionId(request.failsafe.session_id)):
                 self._report_failsafe(self._node.replica.state.sessions[handle], request.failsafe)
             case "handover" if handle := handles.get(SessionId(request.handover.session_id)):
                 self._hand_over(self._node.replica.state.sessions[handle], request.handover)
+
+    def _after_claim(self, session: bytes, use: Callable[[], None]) -> None:
+        """A claim without effect stands for the read barrier."""
+        replica = self._node.replica
+        if not is_unknown_alias(replica.state, session):
+            use()
+            return
+        command = Claim(
+            request_id=f"member/{self._rng.token(12).hex()}",
+            alias=SessionId(session),
+            at_ms=replica.cluster_clock.now_ms(),
+        )
+        self._node.submit(command, lambda result: use() if isinstance(result, Outcome) else None)
 
     def _close(self, session: SessionId) -> None:
         """If this node does not know the session, an empty command stands for the read barrier."""
@@ -185,6 +203,7 @@ class SessionHandler(MemberStream):
             check_same_process(state, session, command.opening)
         except (AlreadyExists, SessionLost) as refusal:
             return refusal
+        self._answered.setdefault(session.id, id_for_copy(state, session, command.opening))
         self._expected.add(session.id)
         if isinstance(session, Session):
             self.opened(session)
@@ -205,6 +224,7 @@ class SessionHandler(MemberStream):
     def opened(self, session: Session) -> None:
         if session.id in self._expected:
             self._expected.remove(session.id)
+            session = replace(session, id=self._answered[session.id])
             self._send(Response(opened=opened_to_proto(session, 0)))
         self._send(Response(roles=self._roles.encode(session)))
 

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation", "report_loss", "advance_restart", "check_receipt", "end_min_hold", "set_addresses")
+    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation", "report_loss", "advance_restart", "check_receipt", "end_min_hold", "set_addresses", "claim")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class Command(_message.Message):
     CHECK_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     END_MIN_HOLD_FIELD_NUMBER: _ClassVar[int]
     SET_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
     found: Found
     barrier: Barrier
     open: Open
@@ -74,7 +75,8 @@ class Command(_message.Message):
     check_receipt: CheckReceipt
     end_min_hold: EndMinHold
     set_addresses: SetAddresses
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ..., report_loss: _Optional[_Union[ReportLoss, _Mapping]] = ..., advance_restart: _Optional[_Union[AdvanceRestart, _Mapping]] = ..., check_receipt: _Optional[_Union[CheckReceipt, _Mapping]] = ..., end_min_hold: _Optional[_Union[EndMinHold, _Mapping]] = ..., set_addresses: _Optional[_Union[SetAddresses, _Mapping]] = ...) -> None: ...
+    claim: Claim
+    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ..., report_loss: _Optional[_Union[ReportLoss, _Mapping]] = ..., advance_restart: _Optional[_Union[AdvanceRestart, _Mapping]] = ..., check_receipt: _Optional[_Union[CheckReceipt, _Mapping]] = ..., end_min_hold: _Optional[_Union[EndMinHold, _Mapping]] = ..., set_addresses: _Optional[_Union[SetAddresses, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
     __slots__ = ("level", "cluster_uid", "receipt_key")
@@ -103,6 +105,16 @@ class SetAddresses(_message.Message):
     running: _containers.RepeatedScalarFieldContainer[str]
     configured: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, running: _Optional[_Iterable[str]] = ..., configured: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Claim(_message.Message):
+    __slots__ = ("request_id", "alias", "at_ms")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ALIAS_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    request_id: str
+    alias: bytes
+    at_ms: int
+    def __init__(self, request_id: _Optional[str] = ..., alias: _Optional[bytes] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class Found(_message.Message):
     __slots__ = ("settings", "at_ms", "groups")

@@ -44,7 +44,7 @@ def test_only_the_present_sessions_of_a_stream_count_against_its_limit(registry)
     registry.attach(ONE, C, 2)
     registry.remove_session(ONE, B)
     registry.attach(ONE, A, 2)
-    with pytest.raises(InvalidArgument, match="16 bytes, not 1"):
+    with pytest.raises(InvalidArgument, match="16 or 32 bytes, not 1"):
         registry.attach(TWO, b"a")
 
 

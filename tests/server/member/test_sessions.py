@@ -97,10 +97,6 @@ async def test_an_identical_request_does_not_get_a_session_that_is_in_use(node):
     with pytest.raises(AlreadyExists):
         await node.commands.open(request, 700)
     assert node.read_barriers == 1
-    with pytest.raises(AlreadyExists):
-        await node.commands.open(request, 700, sequence=1)
-    # The retry of a unary call that has opened and renewed the session.
-    assert await node.commands.open(request, 700, sequence=2) == session
 
 
 async def test_opens_without_a_request_id_are_different_requests(node):
