@@ -29,6 +29,7 @@ from coord.client.transport.pool import ChannelPool
 from coord.client.transport.refusals import Refusals
 from coord.client.transport.survey import Metadata
 from coord.compat import accept_old_keywords
+from coord.core.lock_names import group_for
 from coord.errors import ACCESS_ERRORS, CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
@@ -134,21 +135,21 @@ class Client:
             discovery_pb2.CONSISTENCY_LOCAL if local else discovery_pb2.CONSISTENCY_LINEARIZABLE
         )
         request = discovery_pb2.GetPrimaryRequest(
-            group=group, slot=0 if key else slot, key=key, consistency=consistency
+            group=group_for(group), slot=0 if key else slot, key=key, consistency=consistency
         )
         response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
         return primary_from_proto(response.slot)
 
     async def members(self, group: str) -> list[MemberStatus]:
         """Returns the group's members, including those whose session has ended."""
-        request = discovery_pb2.ListMembersRequest(group=group)
+        request = discovery_pb2.ListMembersRequest(group=group_for(group))
         response = await self._call("ListMembers", request, discovery_pb2.ListMembersResponse)
         return [member_from_proto(member) for member in response.members]
 
     async def check_term(self, group: str, term: int, slot: int = 0) -> bool:
         """Whether `term` is the newest granted and its owner has not released it. Linearizable."""
         check_slot_number(slot)
-        request = discovery_pb2.CheckTermRequest(group=group, slot=slot, term=term)
+        request = discovery_pb2.CheckTermRequest(group=group_for(group), slot=slot, term=term)
         response = await self._call("CheckTerm", request, discovery_pb2.CheckTermResponse)
         return bool(response.current)
 
@@ -185,7 +186,7 @@ class Client:
             await asyncio.sleep(wait_ms / 1000)
             await self._claim_loop()
             request = discovery_pb2.WatchRequest(
-                group=group or "", after_index=after_index, progress=True
+                group=group_for(group or ""), after_index=after_index, progress=True
             )
             failure = None
             try:

@@ -10,6 +10,7 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import Final
 
+from coord.core.lock_names import matches
 from coord.tls.names import CLIENT_URI as CLIENT_URI
 
 WILDCARD: Final = "*"
@@ -52,8 +53,7 @@ class Access:
 def covers(groups: Collection[str], name: str) -> bool:
     """Whether an entry's `groups` include this one. "invoice-*" stands for all names with that
     prefix, and an empty list for all names."""
-    prefixes = (one[:-1] for one in groups if one.endswith("*") and one != "*")
-    return not groups or name in groups or name.startswith(tuple(prefixes))
+    return not groups or name in groups or any(matches(one, name) for one in groups)
 
 
 def token_digest(token: str) -> str:

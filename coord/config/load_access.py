@@ -9,6 +9,7 @@ from coord.config.access import GROUP_ROLES, WILDCARD, Access, Role
 from coord.config.schema import Client, Security
 from coord.config.tables import Table
 from coord.core.ids import NAME, NAME_RULE
+from coord.core.lock_names import HEAD_MAX, escape
 
 DIGEST: Final = re.compile(r"sha256:([0-9a-f]{64})")
 
@@ -61,11 +62,18 @@ def _read_rule(table: Table) -> Access:
             "groups", "applies only to members and routers; the other roles cover all groups"
         )
     for group in groups:
-        if not NAME.fullmatch(group.removesuffix("*")):
+        text = group.removesuffix("*")
+        if not text or set(text) & set("*?[,"):
             table.warn(
                 "groups",
-                f"{group!r} matches no group",
+                f"{group!r} matches no group, except that of a lock with these very characters",
                 'write a name, or a prefix such as "invoice-*"; for all groups, omit the key',
+            )
+        elif text != group and len(escape(text)) > HEAD_MAX:
+            table.warn(
+                "groups",
+                f"{group!r} is too long for locks whose names are not valid group names",
+                f"shorten it to {HEAD_MAX} bytes; any but letters, digits and . _ : - counts as 3",
             )
     if token and digest is None:
         table.error(

@@ -3,6 +3,8 @@
 The simulator checks them at intervals, and `coordctl verify` checks them on a live cluster.
 """
 
+from collections import Counter
+
 from coord.core.ids import NO_SESSION
 from coord.core.locks import is_disposable
 from coord.core.state import Group, State
@@ -14,6 +16,8 @@ def check(state: State) -> list[str]:
     violations: list[str] = []
     seen: dict[int, str] = {}
     ceiling = state.last_term
+    if state.temporary_counts != Counter(g.creator for g in state.groups.values() if g.temporary):
+        violations.append("the counts of temporary groups do not match the groups")
     for group in state.groups.values():
         violations += [f"{group.name}: {problem}" for problem in _check_failsafe(group)]
         in_use = group.failsafe or any(

@@ -59,6 +59,8 @@ COPY_LEVEL = 12
 """Receipts tell a copy of the cluster at other addresses from a rollback."""
 CLAIM_LEVEL = 12
 """A session can be claimed under an alias, and keeps its terms."""
+MANY_HOLDS_LEVEL = 12
+"""Minimum holds have limits of their own."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""

@@ -10,11 +10,14 @@ remembered about its name.
 
 A *minimum hold* keeps a slot from being granted again until some time after a lock got it. It
 outlasts that lock's session. `coord.core.planning.min_holds` ends it.
+
+A temporary group is *dormant* if only its minimum hold is left. There can be tens of thousands, so
+overviews count them, and frequent work must not visit each.
 """
 
 import re
 
-from coord.core.ids import NO_SESSION, SessionId
+from coord.core.ids import NO_SESSION, GroupName, SessionId
 from coord.core.levels import LOCK_LEVEL
 from coord.core.records import replace
 from coord.core.state import (
@@ -98,6 +101,16 @@ def describe_min_hold(slot: Slot) -> str:
 def is_disposable(group: Group) -> bool:
     """Whether the group is removed once no member can be working in it."""
     return group.deleting or (group.temporary and not (group.pause or group.slots[0].min_hold_ms))
+
+
+def is_dormant(state: State, group: Group) -> bool:
+    return group.temporary and not (
+        state.members.get(group.name) or group.pause or group.routers or group.failsafe
+    )
+
+
+def without_dormant(state: State) -> list[GroupName]:
+    return [name for name, group in state.groups.items() if not is_dormant(state, group)]
 
 
 def is_held_by_lock(state: State, slot: Slot) -> bool:

@@ -7,7 +7,8 @@ entries.
 Record and field names match the messages in proto/coord/store/v1 and cannot change.
 """
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields
 from enum import IntEnum
 from typing import Any
@@ -541,6 +542,10 @@ class State:
         default_factory=dict, compare=False, repr=False
     )
     """The dictionaries in `members` that no snapshot shares."""
+    temporary_counts: Counter[str] = field(default_factory=Counter, compare=False, repr=False)
+    """How many of `groups` are temporary, by creator. No count is 0."""
+    cached_permanent: tuple[GroupName, ...] | None = field(default=None, compare=False, repr=False)
+    """The result of `permanent_names`, or None."""
 
     @property
     def last_term(self) -> Term:
@@ -574,9 +579,26 @@ class State:
         parts: list[Any] = [value.copy() if isinstance(value, dict) else value for value in values]
         return State(*parts)
 
+    def count_group(self, group: Group, change: int) -> None:
+        """Must be called with 1 for a group that is added, and with -1 for one that is removed."""
+        if not group.temporary:
+            self.cached_permanent = None
+            return
+        self.temporary_counts[group.creator] += change
+        if not self.temporary_counts[group.creator]:
+            del self.temporary_counts[group.creator]
+
+    def permanent_names(self) -> Collection[GroupName]:
+        """Those of `permanent_groups`. The cost does not depend on the temporary groups."""
+        if not self.temporary_counts:
+            return self.groups.keys()
+        if self.cached_permanent is None:
+            self.cached_permanent = tuple(g.name for g in self.groups.values() if not g.temporary)
+        return self.cached_permanent
+
     def permanent_groups(self) -> dict[GroupName, Group]:
         """The groups that an operator or a configuration file has created."""
-        return {name: group for name, group in self.groups.items() if not group.temporary}
+        return {name: self.groups[name] for name in self.permanent_names()}
 
     def session_of(self, group: GroupName, member: MemberId) -> Session | None:
         """The member's live session, if it has one."""

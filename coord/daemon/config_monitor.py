@@ -91,7 +91,7 @@ class ConfigMonitor:
     def warnings(self) -> list[str]:
         state, roster = self._coordinator.state, self._coordinator.roster
         # Every change of a setting or a group adds an audit entry or a seeded group.
-        groups = sum(not group.temporary for group in state.groups.values())
+        groups = len(state.permanent_names())
         inputs = (state.audit[-1:], len(state.seeded), groups, roster, self._caught_up)
         if inputs != self._compared:
             self._compared, self._warnings = inputs, self._compare()

@@ -13,6 +13,7 @@ from typing import Final
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.core.events import Event, GroupChanged, Moved, ServingChanged, SlotsChanged, TakenOver
 from coord.core.ids import GroupName
+from coord.core.locks import without_dormant
 from coord.core.state import Transition
 from coord.errors import TooMuch, Unavailable
 from coord.node.interface import Coordinator
@@ -117,7 +118,7 @@ class WatchHub:
         index = int(state.applied)
         changed: Iterable[GroupName]
         if complete := not self._since <= after_index <= index or after_index == 0:
-            changed = [group] if group else state.groups
+            changed = [group] if group else without_dormant(state)
         else:
             later = [names for at, names in self._recent if at > after_index]
             changed = dict.fromkeys(name for names in later for name in names)
@@ -183,7 +184,10 @@ class WatchHub:
         state = self._coordinator.state
         if state is not self._state:  # A snapshot was installed: any group may have changed.
             deleted = self._state.groups.keys() - state.groups.keys()
-            changed = dict.fromkeys([*state.groups, *deleted])
+            watched = [one.group for one in self._watchers if one.group in state.groups]
+            changed = dict.fromkeys(
+                [*without_dormant(state), *without_dormant(self._state), *watched, *deleted]
+            )
             self._state = state
             self._recent.clear()
             self._since = int(state.applied)

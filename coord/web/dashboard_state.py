@@ -14,7 +14,7 @@ from coord.core.slo import OUTAGE_NAMES
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.web.encoding import encode_json
-from coord.wire.conditions import is_served, set_conditions
+from coord.wire.conditions import hide_temporary, is_served, set_conditions
 from coord.wire.json import to_json_dict
 from coord.wire.warnings import add_missing_details
 
@@ -55,6 +55,7 @@ class DashboardState:
         """Publish a new version. Modifies `status`. `transitions` is None if unchanged."""
         set_conditions(status)  # An older leader sends none.
         add_missing_details(status)
+        hide_temporary(status)
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}
         changed: list[str] = []

@@ -96,7 +96,9 @@ class Zone:
             if text.startswith(prefix) and (group := _find_group(state, text[len(prefix) :])):
                 break
         else:
-            return text == "addr" or any(one.lower().endswith(f".{text}") for one in state.groups)
+            return text == "addr" or any(
+                one.lower().endswith(f".{text}") for one in state.permanent_names()
+            )
         if prefix == "_tcp.":
             return True
         standby = "standby" in prefix
@@ -129,7 +131,7 @@ def _find_group(state: State, name: str) -> Group | None:
 
     Groups whose names differ only in case do not resolve, since the name would be ambiguous.
     """
-    matches = [candidate for candidate in state.groups if candidate.lower() == name]
+    matches = [candidate for candidate in state.permanent_names() if candidate.lower() == name]
     return state.groups[GroupName(matches[0])] if len(matches) == 1 else None
 
 

@@ -334,7 +334,8 @@ class Metrics:
         if self._coordinator.leading:
             with suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(GROUPS_TIMEOUT_S):
-                    raw = await self._call("ListGroups", b"")
+                    request = admin_pb2.ListGroupsRequest(omit_min_holds=True)
+                    raw = await self._call("ListGroups", request.SerializeToString())
                 response = admin_pb2.ListGroupsResponse.FromString(raw)
                 if not response.header.HasField("staleness"):
                     return {group.name: group for group in response.groups}
@@ -347,8 +348,7 @@ class Metrics:
             yield name, (), self._counts[name]
         if self._stale_terms:  # Resources may check terms locally, so 0 would mislead.
             yield "coord_stale_terms_refused_total", (), self._stale_terms
-        groups = self._coordinator.state.groups.values()
-        yield "coord_temporary_groups", (), sum(group.temporary for group in groups)
+        yield "coord_temporary_groups", (), self._coordinator.state.temporary_counts.total()
         stale = bool(measure_freshness(self._coordinator).cause)
         for name in self._coordinator.state.permanent_groups():
             if group := self._coordinator.state.groups.get(name):

@@ -129,13 +129,23 @@ def _assess_lock(group: types_pb2.Group) -> Assessment:
         return Assessment(Condition.WARNING, warning)
     held = sum(bool(member.slots) for member in group.members)
     if not held:
-        reserved = all(slot.HasField("min_hold_until") for slot in group.slots)
-        return Assessment(
-            Condition.OK, "in its minimum hold" if reserved and group.slots else "free"
-        )
+        return Assessment(Condition.OK, describe_unheld(group))
     summary = "held" if group.spec.slots <= 1 else f"{held} of {group.spec.slots} held"
     waiting = len(group.members) - held
     return Assessment(Condition.OK, f"{summary}, {waiting} waiting" if waiting else summary)
+
+
+def describe_unheld(lock: types_pb2.Group) -> str:
+    reserved = all(slot.HasField("min_hold_until") for slot in lock.slots)
+    return "in its minimum hold" if reserved and lock.slots else "free"
+
+
+def hide_temporary(status: admin_pb2.GetStatusResponse) -> None:
+    """For an overview: counts the temporary groups that need no attention, and removes them."""
+    for index, group in reversed(list(enumerate(status.groups))):
+        if group.temporary and group.condition in (Condition.OK, Condition.UNKNOWN):
+            status.unlisted_locks += 1
+            del status.groups[index]
 
 
 def _main_warning(group: types_pb2.Group) -> str:

@@ -5,6 +5,7 @@ of every dictionary is preserved. Derived data (the index of sessions by ID) is 
 is checked for consistency before anything is written.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from itertools import islice
@@ -148,6 +149,7 @@ def _state_from_proto(message: record_pb2.State) -> State:
         rollback=codec(Audit).from_proto(message.rollback) if message.rollback.index else None,
         last_handle=message.last_handle,
         groups={record.name: record for record in map(codec(Group).from_proto, message.groups)},
+        temporary_counts=Counter(one.creator for one in message.groups if one.temporary),
         awaited={record.name: record for record in map(codec(Group).from_proto, message.awaited)},
         members={
             GroupName(part.group): {record.id: record for record in map(member, part.members)}

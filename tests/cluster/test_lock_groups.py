@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from itertools import cycle
 
 import grpc.aio
@@ -13,9 +13,10 @@ import coord
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.config.access import token_digest
 from coord.core.levels import FEATURE_LEVEL
+from coord.core.lock_names import group_for
 from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout, NotFound, PermissionDenied
-from tests.support.cluster.coordctl import invoke_coordctl
+from tests.support.cluster.coordctl import coordctl, invoke_coordctl
 from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
 from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
@@ -97,9 +98,52 @@ async def test_a_free_lock_is_normal_and_a_stopped_service_is_not(tmp_path):
         assert await firing_alerts(cluster) == {"CoordGroupWithoutPrimary"}
 
 
+async def test_operators_find_a_lock_by_its_string_and_overviews_only_count_it(tmp_path):
+    settings = f'[timing]\nlease_default = "60s"\n{GROUPS}'
+    async with LocalCluster(tmp_path, settings=settings) as cluster:
+        for node in cluster.running:
+            await until_page_has(node, "/metrics", f"coord_feature_level {FEATURE_LEVEL}")
+        options = {"endpoints": cluster.endpoints, "create": True, "timeout_ms": 0}
+
+        async def output(command, code=0):
+            result = await invoke_coordctl(cluster, command)
+            assert result.exit_code == code, result.output
+            return result.output
+
+        await coordctl(cluster, "lock", "--create", "--min-hold", "1h", "--", "-Müller", "true")
+        with pytest.raises(LockTimeout, match="minimum hold"):
+            async with coord.lock("-Müller", **options):
+                pass
+        assert re.search(r"hold: (1 h|5\d min).* left", await output("group show -- -Müller"))
+        assert "in its minimum hold" in await output("status -- -Müller")
+        assert "in its minimum hold" in await output("group list --json")
+        assert "1 temporary lock " in await output("group list")
+
+        async with (
+            coord.lock("orders/17", **options) as grant,
+            coord.Client(endpoints=cluster.endpoints) as client,
+        ):
+            assert await client.check_term("orders/17", grant.term)
+            async with aclosing(client.updates()) as updates:
+                watched = {group.name for group in (await anext(updates)).groups}
+            listed = {one["name"] for one in json.loads(await output("status --json"))["groups"]}
+            assert watched == listed == {"reports", "brief", group_for("orders/17")}
+            status = await output("status")
+            assert "2 temporary locks" in status
+            assert "orders" not in status
+            for command in ("explain", "history", "member list", "role", "pause"):
+                await output(f"{command} orders/17")
+        assert "paused" in await output("status")
+        assert group_for("orders/17") in await output("group create orders/17", 3)
+        assert "513 bytes" in await output(f"group show {'a' * 513}", 2)
+        await output("resume orders/17")
+        await output("group delete -- -Müller")
+        assert "temporary" not in await output("status")
+
+
 async def test_a_member_creates_locks_within_its_prefix_and_they_survive_the_leader(tmp_path):
     settings = (
-        f'[[access]]\nname = "billing"\nrole = "member"\ngroups = ["invoice-*"]\n'
+        f'[[access]]\nname = "billing"\nrole = "member"\ngroups = ["invoice-*", "in/*"]\n'
         f'token = "sha256:{token_digest("secret")}"\n[timing]\nlease_default = "60s"\n'
     )
     async with SecureCluster(tmp_path, settings) as cluster:
@@ -117,12 +161,11 @@ async def test_a_member_creates_locks_within_its_prefix_and_they_survive_the_lea
 
         async def only_the_hold_is_left():
             status = await cluster.status(await cluster.leader())
-            return status and [(g.name, g.temporary) for g in status.groups] == [
-                ("invoice-2", True)
-            ]
+            return status and (len(status.groups), status.unlisted_locks) == (0, 1)
 
         first = await eventually(lambda: use("invoice-1"), ignoring=(NotFound,))
-        for name in ("invoice", "my-invoice-1"):
+        assert await use("invoice-Müller") < await use("in/a.csv")
+        for name in ("invoice", "my-invoice-1", "invoice/1", "/invoice-1", "in@2Fa.csv"):
             with pytest.raises(PermissionDenied):
                 await use(name)
         await use("invoice-2", min_hold_ms=3_600_000)

@@ -40,7 +40,7 @@ def test_a_record_and_its_message_have_the_same_fields(record: type) -> None:
 
 def test_snapshots_store_every_field_of_the_state() -> None:
     stored = set(find_message_class(state.State).DESCRIPTOR.fields_by_name)
-    rebuilt = {"handles", "renewed", "unshared"}
+    rebuilt = {"handles", "renewed", "unshared", "temporary_counts", "cached_permanent"}
     """Derived from the sessions, from `renewed_index` and `renewed_sequence`, and at run time."""
     assert {field.name for field in fields(state.State)} - rebuilt <= stored
 

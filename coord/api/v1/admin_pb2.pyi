@@ -15,7 +15,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, compare_state: bool = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "warning_details", "quorum", "violations", "epoch", "timing", "condition", "rollback", "client_certificates")
+    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "warning_details", "quorum", "violations", "epoch", "timing", "condition", "rollback", "client_certificates", "unlisted_locks")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,7 @@ class GetStatusResponse(_message.Message):
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     ROLLBACK_FIELD_NUMBER: _ClassVar[int]
     CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_LOCKS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     cluster_name: str
     nodes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Node]
@@ -42,7 +43,8 @@ class GetStatusResponse(_message.Message):
     condition: str
     rollback: str
     client_certificates: _containers.RepeatedCompositeFieldContainer[_types_pb2.ClientCertificate]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., warning_details: _Optional[_Iterable[_Union[_types_pb2.StatusWarning, _Mapping]]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ..., condition: _Optional[str] = ..., rollback: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[_types_pb2.ClientCertificate, _Mapping]]] = ...) -> None: ...
+    unlisted_locks: int
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., warning_details: _Optional[_Iterable[_Union[_types_pb2.StatusWarning, _Mapping]]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ..., condition: _Optional[str] = ..., rollback: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[_types_pb2.ClientCertificate, _Mapping]]] = ..., unlisted_locks: _Optional[int] = ...) -> None: ...
 
 class Timing(_message.Message):
     __slots__ = ("round_trip", "sync", "ack", "stall", "elections", "drift_ppm", "broken")
@@ -155,16 +157,20 @@ class GetGroupResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[_types_pb2.Group, _Mapping]] = ...) -> None: ...
 
 class ListGroupsRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("omit_min_holds",)
+    OMIT_MIN_HOLDS_FIELD_NUMBER: _ClassVar[int]
+    omit_min_holds: bool
+    def __init__(self, omit_min_holds: bool = ...) -> None: ...
 
 class ListGroupsResponse(_message.Message):
-    __slots__ = ("header", "groups")
+    __slots__ = ("header", "groups", "unlisted_locks")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_LOCKS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     groups: _containers.RepeatedCompositeFieldContainer[_types_pb2.Group]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ...) -> None: ...
+    unlisted_locks: int
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., unlisted_locks: _Optional[int] = ...) -> None: ...
 
 class DrainRequest(_message.Message):
     __slots__ = ("group", "member", "zone", "region", "reason", "request_id", "dry_run")

@@ -199,7 +199,7 @@ class GroupSpec(_message.Message):
     def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since", "state", "state_detail", "min_hold_until")
+    __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since", "state", "state_detail", "min_hold_until", "min_hold_left")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -212,6 +212,7 @@ class Slot(_message.Message):
     STATE_FIELD_NUMBER: _ClassVar[int]
     STATE_DETAIL_FIELD_NUMBER: _ClassVar[int]
     MIN_HOLD_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_LEFT_FIELD_NUMBER: _ClassVar[int]
     index: int
     term: int
     owner: str
@@ -224,7 +225,8 @@ class Slot(_message.Message):
     state: str
     state_detail: str
     min_hold_until: _timestamp_pb2.Timestamp
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ..., min_hold_until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    min_hold_left: _duration_pb2.Duration
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[str] = ..., state_detail: _Optional[str] = ..., min_hold_until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., min_hold_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit", "host_clock", "slot_state", "lock", "preference", "switchover_target", "restart_pending", "pending_settings", "settings", "warnings", "logins", "warning_details")

@@ -6,7 +6,7 @@ from datetime import timedelta
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import (
     WARN,
@@ -52,7 +52,7 @@ def agenda() -> None:
 
 
 @agenda.command("list")
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 def list_agenda(settings: CliSettings, group: str) -> None:
     """List scheduled switchovers, restarts and drills, earliest first.
 

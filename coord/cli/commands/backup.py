@@ -21,7 +21,15 @@ from coord.cli.backup_sources import from_any_node, from_data_directory, from_ma
 from coord.cli.commands.end_wait import send_end_wait
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.prompts import confirm_or_exit
-from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
+from coord.cli.output.render import (
+    WARN,
+    colorize,
+    format_ms,
+    format_size,
+    pluralize,
+    printable,
+    wrap,
+)
 from coord.cli.paths import STDIN, STDOUT, PathType
 from coord.cli.restore_plan import build_initial_state, check_new_id
 from coord.cli.rpc.endpoints import connect
@@ -120,6 +128,9 @@ def inspect(settings: CliSettings, file: Path) -> None:
     if settings.as_json:
         settings.show_json({**summary, "highest_term_text": str(summary["highest_term"])})
         return
+    if state.temporary_counts:
+        locks = pluralize(state.temporary_counts.total(), "temporary lock")
+        summary["groups"] = [*sorted(state.permanent_names()), locks]
     width = max(map(len, summary))
     for name, value in summary.items():
         text = ", ".join(value) if isinstance(value, list) else value

@@ -9,7 +9,8 @@ from click.shell_completion import CompletionItem, get_completion_class
 from coord.api.v1 import admin_pb2
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
-from coord.errors import CoordError
+from coord.core.lock_names import group_for
+from coord.errors import CoordError, InvalidArgument
 
 TIMEOUT_MS = 1_000
 """Completion is interactive: after one second it is better to offer nothing."""
@@ -62,7 +63,16 @@ def _member_names(response: admin_pb2.GetStatusResponse, group: str) -> Iterable
     return [m.id for g in response.groups if group in ("", g.name) for m in g.members]
 
 
+def parse_group(text: str) -> str:
+    """Accept the name of a group or of a lock, and return that of the group."""
+    try:
+        return group_for(text)
+    except InvalidArgument as error:
+        raise click.BadParameter(f"{error}.") from None
+
+
 GROUP = _make_completer(lambda response, _: [group.name for group in response.groups])
 MEMBER = _make_completer(_member_names)
 NODE = _make_completer(lambda response, _: [node.name for node in response.nodes])
+group_argument = partial(click.argument, "group", type=parse_group, shell_complete=GROUP)
 member_option = partial(click.option, metavar="MEMBER", shell_complete=MEMBER)

@@ -8,7 +8,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import cancel_operation, schedule, show_schedule
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, duration_option, mutating
 from coord.cli.output.render import (
     BAD,
@@ -42,7 +42,7 @@ def drill() -> None:
 
 
 @drill.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @kind_option(
     help="crash kills the primary and freeze suspends it; both need a member with `drillable` set."
 )
@@ -94,7 +94,7 @@ def _format_detail(detail: str) -> str:
 
 
 @drill.command("schedule")
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 @duration_option("--every", help="Repeat at this interval, e.g. 7d. Default: run once.")
 @click.option(
     "--window",
@@ -159,7 +159,7 @@ def schedule_drill(
 
 
 @drill.command()
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 def report(settings: CliSettings, group: str) -> None:
     """Show the recorded drills of one group or of all groups.
 

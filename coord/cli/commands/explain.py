@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.commands.completion import GROUP, member_option
+from coord.cli.commands.completion import group_argument, member_option
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.render import WARN, colorize, wrap
 from coord.cli.output.transitions import format_candidates
@@ -13,7 +13,7 @@ from coord.cli.rpc.endpoints import connect
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.option(
     "--if",
     "what_if",

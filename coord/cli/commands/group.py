@@ -14,12 +14,12 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument, parse_group
 from coord.cli.commands.end_wait import confirm_stopped, send_end_wait
 from coord.cli.commands.member import format_members
-from coord.cli.commands.status import format_groups
+from coord.cli.commands.status import TIMEOUT_MS, format_groups
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating, parse_duration
-from coord.cli.output.changes import format_owners
+from coord.cli.output.changes import MAX_SLOTS_LISTED, format_owners
 from coord.cli.output.failsafe import format_failsafe_details
 from coord.cli.output.render import (
     WARN,
@@ -35,10 +35,11 @@ from coord.cli.output.render import (
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.unchanged import succeed_if_unchanged
+from coord.core.ids import NAME_RULE
 from coord.core.levels import required_level
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import GroupSpec
-from coord.errors import Conflict, NotFound
+from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.wire.conditions import assess_group, staleness_of
 
 
@@ -153,12 +154,24 @@ def list_groups(settings: CliSettings) -> None:
       coordctl group list
       coordctl group list -o json | jq -r '.groups[].name'
     """
-    response = connect(settings).call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
-    settings.show(response, lambda response: format_groups(response.groups, staleness_of(response)))
+    response = connect(settings).call(
+        admin_pb2.ListGroupsRequest(omit_min_holds=not settings.as_json),
+        admin_pb2.ListGroupsResponse,
+        default_timeout_ms=TIMEOUT_MS,
+    )
+    settings.show(response, format_list)
+
+
+def format_list(response: admin_pb2.ListGroupsResponse) -> Iterator[str]:
+    if response.groups or not response.unlisted_locks:
+        yield from format_groups(response.groups, staleness_of(response))
+    if response.unlisted_locks:
+        locks = pluralize(response.unlisted_locks, "temporary lock")
+        yield f"{locks} in a minimum hold; see: coordctl group list -o json"
 
 
 @group.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 def show(settings: CliSettings, group: str) -> None:
     """Show a group's primary, members, warnings and settings.
 
@@ -181,6 +194,7 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
             slot = group.slots[0]
             address = f", at {slot.owner_address}" if slot.owner_address else ""
             yield f"since {format_time(slot.granted_at)}{address}"
+        yield from format_min_holds(group)
     else:
         yield f"{name}: {assess_group(group, staleness).summary}"
     yield ""
@@ -194,6 +208,16 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield from format_delay_summary(group)
     yield ""
     yield from table(["SETTING", "VALUE"], format_settings(group.spec))
+
+
+def format_min_holds(group: types_pb2.Group) -> Iterator[str]:
+    """Describe the minimum holds that end first. Older nodes do not send the time that is left."""
+    slots = [slot for slot in group.slots if slot.HasField("min_hold_until")]
+    slots.sort(key=lambda slot: slot.min_hold_until.ToMilliseconds())
+    for slot in slots[:MAX_SLOTS_LISTED]:
+        of = f" of slot {slot.index}" if len(group.slots) > 1 else ""
+        left = f"{format_duration(slot.min_hold_left)} left, " * slot.HasField("min_hold_left")
+        yield f"minimum hold{of}: {left}until {format_time(slot.min_hold_until)}"
 
 
 def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
@@ -224,6 +248,12 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
       coordctl group create shards --slots 64
       coordctl group create orders-db --by-progress --max-lag 1048576
     """
+    if (derived := parse_group(group)) != group:  # No service could join under this name.
+        raise InvalidArgument(
+            f"group {group!r} is not a valid name: {NAME_RULE}. For the lock of that name, create "
+            f"the group {derived}",
+            field="group",
+        )
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
     apply_options(request.spec, given)
     cluster = connect(settings)
@@ -234,7 +264,7 @@ def create(settings: CliSettings, /, group: str, change: ChangeOptions, **given:
 
 
 @group.command("set")
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @setting_options
 @mutating
 def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **given: Any) -> None:
@@ -264,7 +294,7 @@ def set_group(settings: CliSettings, /, group: str, change: ChangeOptions, **giv
 
 
 @group.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.option(
     "--now",
     is_flag=True,
@@ -317,7 +347,7 @@ def _check_wait_can_end(cluster: ClusterClient, group: str) -> None:
 
 
 @group.command("end-wait")
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--reason", default="", help="Recorded in the audit log.")
 @mutating

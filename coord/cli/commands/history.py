@@ -7,7 +7,7 @@ import click
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.render import (
     BAD,
@@ -33,7 +33,7 @@ PERCENTILES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
 
 
 @click.command(cls=Command)
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 @click.option(
     "-n",
     "--limit",

@@ -15,7 +15,7 @@ import click
 
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.cli import INHERITED_ENVIRONMENT
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import (
     CliSettings,
     ProgramCommand,
@@ -40,7 +40,7 @@ COMMAND_BYTES_MAX = 160 << 10
 
 
 @click.command(cls=ProgramCommand)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.argument("command", nargs=-1, metavar="-- COMMAND...")
 @click.option("--no-wait", is_flag=True, help="Exit with 75 if another member holds the lease.")
 @click.option(
@@ -73,6 +73,9 @@ def lock(
     Waits for the lease (at most --timeout, if given), runs COMMAND, and releases the lease when it
     has ended. Processes that it leaves behind are killed first. In a group with N slots, up to N
     commands run at a time. Linux only.
+
+    With --create, GROUP can be any string of up to 512 bytes. If it may begin with "-", write it
+    after "--", directly before COMMAND.
 
     The command and all its descendants are dead before the lease ends, even if coordctl is killed
     or frozen, or no node is reachable. The command is never restarted.

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.cli.commands.completion import GROUP, MEMBER
+from coord.cli.commands.completion import MEMBER, group_argument
 from coord.cli.commands.drain import run_drain
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating
 from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
@@ -28,7 +28,7 @@ def member() -> None:
 
 
 @member.command("list")
-@click.argument("group", required=False, shell_complete=GROUP)
+@group_argument(required=False)
 def list_members(settings: CliSettings, group: str | None) -> None:
     """List the members of one or all groups with role, health, progress and lease.
 
@@ -46,7 +46,8 @@ def list_members(settings: CliSettings, group: str | None) -> None:
             lambda response: format_members(response.members, stale=bool(staleness_of(response))),
         )
     else:
-        all_groups = cluster.call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
+        listing = admin_pb2.ListGroupsRequest(omit_min_holds=not settings.as_json)
+        all_groups = cluster.call(listing, admin_pb2.ListGroupsResponse)
         settings.show(all_groups, format_members_by_group)
 
 
@@ -120,7 +121,7 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
 
 
 @member.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.argument("member", shell_complete=MEMBER)
 @click.option("--reason", default="", help="Shown in `member list` and `explain`.")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the slots to move.")
@@ -146,7 +147,7 @@ def drain(
 
 
 @member.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.argument("member", shell_complete=MEMBER)
 @mutating
 def undrain(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:
@@ -162,7 +163,7 @@ def undrain(settings: CliSettings, group: str, member: str, change: ChangeOption
 
 
 @member.command()
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.argument("member", shell_complete=MEMBER)
 @mutating
 def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions) -> None:

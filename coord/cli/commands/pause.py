@@ -3,14 +3,14 @@
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import ChangeOptions, CliSettings, Command, duration_option, mutating
 from coord.cli.output.render import format_ms
 from coord.cli.rpc.endpoints import connect
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @click.option("--reason", default="", help="Shown in `status`.")
 @duration_option("--for", "for_ms", help="Resume automatically after this long.")
 @mutating
@@ -37,7 +37,7 @@ def pause(
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @mutating
 def resume(settings: CliSettings, group: str, change: ChangeOptions) -> None:
     """Resume automatic transitions of a paused group.

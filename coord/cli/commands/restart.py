@@ -6,7 +6,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_scheduled
-from coord.cli.commands.completion import GROUP, member_option
+from coord.cli.commands.completion import group_argument, member_option
 from coord.cli.commands.switchover import force_option
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.errors import FAILED, with_connection_options
@@ -35,7 +35,7 @@ PRIMARY_FIRST = (
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @member_option(
     "--member", "members", multiple=True, help="Restart only this member. Repeat it for several."
 )

@@ -7,7 +7,7 @@ from contextlib import suppress
 import click
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.cli.commands.completion import GROUP, MEMBER
+from coord.cli.commands.completion import MEMBER, group_argument
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.output.render import WARN, colorize
@@ -21,7 +21,7 @@ PRIMARY, FAILED_PRIMARY, STANDBY, NONE = 8, 9, 0, 7
 
 
 @click.command(cls=Command)
-@click.argument("group", envvar="COORD_GROUP", shell_complete=GROUP)
+@group_argument(envvar="COORD_GROUP")
 @click.option(
     "--member",
     envvar="COORD_MEMBER",

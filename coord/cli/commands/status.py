@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.certificates import add_own_certificates, format_certificates
 from coord.cli.output.failsafe import format_failsafe_table
@@ -37,6 +37,7 @@ from coord.wire.conditions import (
     assess_cluster,
     assess_group,
     can_take_over,
+    hide_temporary,
     is_served,
     staleness_of,
 )
@@ -75,7 +76,7 @@ COLOURS = {
 
 
 @click.command(cls=Command)
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 def status(settings: CliSettings, group: str) -> None:
     """Show an overview of the cluster: warnings, nodes and groups.
 
@@ -125,6 +126,8 @@ def status(settings: CliSettings, group: str) -> None:
     add_own_certificates(response, cluster.channels.files)
     if group:
         _select_group(response, group, cluster)
+    elif not settings.as_json:
+        hide_temporary(response)
     settings.show(response, format_status)
 
 
@@ -139,6 +142,7 @@ def _select_group(response: admin_pb2.GetStatusResponse, name: str, cluster: Clu
         group = cluster.call(admin_pb2.GetGroupRequest(name=name), admin_pb2.GetGroupResponse).group
     del response.groups[:], response.warnings[:], response.warning_details[:]
     response.groups.append(group)
+    response.unlisted_locks = 0
     add_warnings(response, warnings)
     response.condition = assess_cluster(response)
 
@@ -159,7 +163,11 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     if staleness is None:
         yield from format_timing(response)
     yield ""
-    yield from format_groups(response.groups, staleness)
+    if response.groups or not response.unlisted_locks:
+        yield from format_groups(response.groups, staleness)
+    if response.unlisted_locks:
+        locks = pluralize(response.unlisted_locks, "temporary lock")
+        yield f"{locks} in use or in a minimum hold; see: coordctl group show NAME"
     if staleness is None:
         yield from format_routers(response.groups)
         yield from format_host_clocks(response.groups)
@@ -203,7 +211,7 @@ def format_headline(response: admin_pb2.GetStatusResponse) -> str:
         f"leader {leaders} (raft term {response.header.raft_term})" if leaders else "no leader",
         f"{served} of {pluralize(len(services), 'group')} with a primary",
     ]
-    if locks := len(response.groups) - len(services):
+    if locks := len(response.groups) - len(services) + response.unlisted_locks:
         parts[-1] = f"{parts[-1]}, " * bool(services) + pluralize(locks, "lock")
     if staleness := staleness_of(response):
         parts[-1] = "primaries unknown"

@@ -6,7 +6,7 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import schedule
-from coord.cli.commands.completion import GROUP, member_option
+from coord.cli.commands.completion import group_argument, member_option
 from coord.cli.options import ChangeOptions, CliSettings, Command, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, WARN, colorize, wrap
@@ -31,7 +31,7 @@ slot_option = click.option(
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @member_option("--to", default="", help="Member to promote. Default: the highest-ranked standby.")
 @slot_option
 @click.option("--reason", default="", help="Recorded in the history.")
@@ -91,7 +91,7 @@ def switchover(
 
 
 @click.command(cls=Command)
-@click.argument("group", shell_complete=GROUP)
+@group_argument()
 @member_option("--to", required=True, help="Member to promote.")
 @slot_option
 @click.option(

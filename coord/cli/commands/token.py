@@ -1,5 +1,6 @@
 """`coordctl token`: generate an access token for a client without a certificate."""
 
+import json
 import sys
 
 import click
@@ -45,7 +46,7 @@ def token(settings: CliSettings, name: str, role: str, groups: tuple[str, ...]) 
         grant = {"name": name, "role": role, "groups": [*groups]}
         settings.show_json({**grant, "token": secret, "digest": digest})
         return
-    quoted = ", ".join(f'"{group}"' for group in groups)
+    quoted = ", ".join(json.dumps(group, ensure_ascii=False) for group in groups)
     click.echo(f"Token for {name} (shown only once): {secret}")
     click.echo("Add this to cluster.toml on every node, and reload them (SIGHUP):\n")
     echo_verbatim(f'[[access]]\nname = "{name}"\nrole = "{role}"')

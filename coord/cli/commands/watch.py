@@ -10,7 +10,7 @@ import click
 import grpc
 
 from coord.api.v1 import discovery_pb2
-from coord.cli.commands.completion import GROUP
+from coord.cli.commands.completion import group_argument
 from coord.cli.options import CliSettings, Command
 from coord.cli.output.changes import ChangeFormatter
 from coord.cli.output.pipes import echo_verbatim, is_stdout_broken
@@ -25,7 +25,7 @@ WatchResponse = discovery_pb2.WatchResponse
 
 
 @click.command(cls=Command)
-@click.argument("group", required=False, default="", shell_complete=GROUP)
+@group_argument(required=False, default="")
 def watch(settings: CliSettings, group: str) -> None:
     """Show transitions and role changes as they happen, until Ctrl-C.
 

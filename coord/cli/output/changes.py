@@ -10,7 +10,7 @@ from coord.cli.output.transitions import format_cause, format_delay, format_move
 from coord.core.serving import SlotState, SuccessorState
 from coord.core.slo import OUTAGE_NAMES
 from coord.system import SystemClock
-from coord.wire.conditions import NOT_SERVING, describe_not_serving, is_served
+from coord.wire.conditions import NOT_SERVING, describe_not_serving, describe_unheld, is_served
 
 MAX_SLOTS_LISTED = 4
 """For a group with more slots, only the number of owners is printed."""
@@ -71,7 +71,11 @@ def format_owners(group: types_pb2.Group) -> str:
     """Describe the current owners of a group's slots."""
     if group.lock:
         holders = [slot.owner for slot in group.slots if slot.owner]
-        return f"held by {', '.join(holders[:MAX_SLOTS_LISTED])}" if holders else "free"
+        return (
+            f"held by {', '.join(holders[:MAX_SLOTS_LISTED])}"
+            if holders
+            else describe_unheld(group)
+        )
     if len(group.slots) <= MAX_SLOTS_LISTED:
         return "; ".join(
             _format_owner(slot, single_slot=len(group.slots) == 1) for slot in group.slots

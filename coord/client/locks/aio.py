@@ -41,6 +41,7 @@ def lock(
     answers, and NotFound if there is no such group.
 
     With `create=True` the name needs no group: the nodes keep a temporary one while it is in use.
+    It can then be any string of up to 512 bytes, from which `grant.group` is derived.
     With `min_hold_ms`, nobody gets the lock until that long after this use did, even if the block
     or the process ends sooner.
 

@@ -22,6 +22,7 @@ from coord.client.records import Grant
 from coord.client.runtime.fork import require_usable_grpc
 from coord.client.transport.binding import CLUSTER_VARIABLE
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.core.lock_names import group_for
 from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.errors import InvalidArgument, LockLost
 from coord.system.logqueue import sdk_logger
@@ -107,7 +108,7 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
     )
     open_timeout_ms = max(timeout_ms, OPEN_TIMEOUT_MIN_MS) if timeout_ms else OPEN_TIMEOUT_MS
     return LockRequest(
-        group=group,
+        group=group_for(group),
         target=target,
         timeout_ms=timeout_ms,
         open_timeout_ms=options.get("open_timeout_ms", open_timeout_ms),

@@ -70,7 +70,7 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
                 "AlreadyExists",
                 f"group '{name}' {status}; change it with: coordctl group set {name}",
             )
-        if len(state.groups) >= GROUPS_MAX and len(state.permanent_groups()) >= GROUPS_MAX:
+        if len(state.permanent_names()) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
         if problem := why_not_creatable(state, name, command.spec):
             return rejected("Conflict", problem)
@@ -160,6 +160,8 @@ def _change_failsafe_limit(txn: Transaction, name: GroupName) -> None:
 def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: GroupSpec) -> None:
     if temporary := txn.state.groups.get(name):  # Its holder and waiters stay.
         update_group(txn, replace(temporary, temporary=False, creator=""), spec, from_file)
+        txn.state.count_group(temporary, -1)
+        txn.state.count_group(txn.state.groups[name], 1)
         return
     awaited = txn.state.awaited.pop(name, None)
     txn.state.groups[name] = Group(
@@ -170,6 +172,7 @@ def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: 
         failsafe=awaited.failsafe if awaited else None,
         from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
     )
+    txn.state.count_group(txn.state.groups[name], 1)
     txn.state.members[name] = {}
     txn.group_changed(name)
     if spec.failsafe_ms:
@@ -220,8 +223,7 @@ def set_drain(txn: Transaction, command: SetDrain) -> Outcome:
             state.closed_places[command.place] = reason
         else:
             state.closed_places.pop(command.place, None)
-        for name in state.groups:
-            txn.group_changed(name)
+        txn.all_groups_changed()
         txn.audit(command.actor, action, command.place, command.reason or "done")
         return Outcome()
     members = state.members.get(command.group, {})

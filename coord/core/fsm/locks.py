@@ -15,13 +15,16 @@ from coord.core.commands import EndMinHold, Open
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.fsm.transfers import must_hold, open_session, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, SlotIndex, Term
-from coord.core.levels import without_newer
+from coord.core.levels import MANY_HOLDS_LEVEL, without_newer
 from coord.core.records import replace
-from coord.core.state import FailoverMode, Group, LockMode, Opening, Outcome, Session, Slot
+from coord.core.state import FailoverMode, Group, LockMode, Opening, Outcome, Session, Slot, State
 
 TEMPORARY_MAX = 5_000
 """Temporary groups at a time. They do not count towards the limit of the other groups."""
 TEMPORARY_PER_IDENTITY = 1_000
+HOLDS_MAX, HOLDS_PER_IDENTITY = 30_000, 20_000
+"""Since `MANY_HOLDS_LEVEL`, these limits apply to a lock with a minimum hold, and those above are
+the further room for locks without one."""
 
 
 def open_any_session(txn: Transaction, command: Open) -> Outcome:
@@ -50,19 +53,12 @@ def open_any_session(txn: Transaction, command: Open) -> Outcome:
 def _create_temporary(txn: Transaction, opening: Opening) -> Outcome | None:
     """Returns a rejection, or None. If no session opens, the same entry removes the group."""
     state, name = txn.state, opening.group
-    if len(state.groups) >= TEMPORARY_PER_IDENTITY:
-        creators = [group.creator for group in state.groups.values() if group.temporary]
-        limit = ""
-        if opening.identity and creators.count(opening.identity) >= TEMPORARY_PER_IDENTITY:
-            limit = f"'{opening.identity}' has {TEMPORARY_PER_IDENTITY}"
-        elif len(creators) >= TEMPORARY_MAX:
-            limit = f"the cluster has {TEMPORARY_MAX}"
-        if limit:
-            return rejected(
-                "TooMuch",
-                f"the lock '{name}' cannot be created, because {limit} temporary groups, its "
-                f"limit; hold fewer locks at a time, or shorten their minimum hold",
-            )
+    if limit := _limit_reached(state, opening):
+        return rejected(
+            "TooMuch",
+            f"the lock '{name}' cannot be created, because {limit} temporary groups, its "
+            f"limit; hold fewer locks at a time, or shorten their minimum hold",
+        )
     if name in state.awaited:
         return rejected(
             "Conflict",
@@ -72,9 +68,21 @@ def _create_temporary(txn: Transaction, opening: Opening) -> Outcome | None:
     state.groups[name] = Group(
         name=name, created_at_ms=txn.at_ms, lock=True, temporary=True, creator=opening.identity
     )
+    state.count_group(state.groups[name], 1)
     state.members[name] = {}
     txn.group_changed(name)
     return None
+
+
+def _limit_reached(state: State, opening: Opening) -> str:
+    """Who has too many temporary groups for this lock to create one. Empty if nobody has."""
+    own, total = TEMPORARY_PER_IDENTITY, TEMPORARY_MAX
+    if state.feature_level >= MANY_HOLDS_LEVEL:
+        own = HOLDS_PER_IDENTITY + (0 if opening.min_hold_ms else own)
+        total = HOLDS_MAX + (0 if opening.min_hold_ms else total)
+    if opening.identity and state.temporary_counts[opening.identity] >= own:
+        return f"'{opening.identity}' has {own}"
+    return f"the cluster has {total}" if state.temporary_counts.total() >= total else ""
 
 
 def end_min_hold(txn: Transaction, command: EndMinHold) -> Outcome:

@@ -162,6 +162,5 @@ def end_quiet(txn: Transaction, command: EndQuiet) -> Outcome:
     if 0 < command.epoch < txn.state.settings.epoch:
         return Outcome()
     txn.state.quiet_ms = 0
-    for group in txn.state.groups:
-        txn.group_changed(group)
+    txn.all_groups_changed()
     return Outcome()

@@ -48,8 +48,7 @@ def check_receipt(txn: Transaction, command: CheckReceipt) -> Outcome:
     txn.events += ending.events
     txn.audit("", "rollback", state.settings.cluster_id, evidence)
     state.rollback = state.audit[-1]
-    for name in state.groups:
-        txn.group_changed(name)
+    txn.all_groups_changed()
     return Outcome()
 
 

@@ -31,7 +31,13 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.levels import DOWNTIME_LEVEL, GRANT_RULES_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
+from coord.core.levels import (
+    DOWNTIME_LEVEL,
+    GRANT_RULES_LEVEL,
+    LINEAGE_LEVEL,
+    LOCK_LEVEL,
+    MANY_HOLDS_LEVEL,
+)
 from coord.core.records import replace
 from coord.core.state import (
     DEPARTED_KEPT,
@@ -303,6 +309,13 @@ class Transaction:
     def group_changed(self, group: GroupName) -> None:
         self._changed_groups[group] = None
 
+    def all_groups_changed(self) -> None:
+        """For a change of who may be granted a slot, which does not concern a dormant group."""
+        state = self.state
+        skips_dormant = state.feature_level >= MANY_HOLDS_LEVEL
+        for name in locks.without_dormant(state) if skips_dormant else state.groups:
+            self.group_changed(name)
+
     @property
     def changed_groups(self) -> list[GroupName]:
         return list(self._changed_groups)
@@ -349,7 +362,8 @@ class Transaction:
     def forget_group(self, group: GroupName) -> None:
         """Deletes a group. `highest_term` stays, so a new group of that name never reuses a
         term."""
-        self.state.groups.pop(group, None)
+        if removed := self.state.groups.pop(group, None):
+            self.state.count_group(removed, -1)
         self.state.members.pop(group, None)
         self.state.unshared.pop(group, None)
         self.state.history.pop(group, None)

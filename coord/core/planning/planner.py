@@ -40,6 +40,7 @@ from coord.core.events import (
 from coord.core.fsm.transfers import must_hold
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.levels import IDENTITY_LEVEL
+from coord.core.locks import is_dormant, without_dormant
 from coord.core.planning import downtime, moves, not_serving, routers
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
@@ -149,6 +150,11 @@ class Planner:
 
     def __init__(self) -> None:
         self._dirty: dict[GroupName, None] = {}
+        self._dormant: dict[GroupName, None] = {}
+        """Dormant groups that are due. Thousands can be at once, so they come after `_dirty`."""
+        self._ending_holds: set[GroupName] = set()
+        """Dormant groups with a decision that is neither applied nor due again. While there are
+        GROUPS_PER_PASS, the others wait, so that renewals do not queue behind their entries."""
         self._wakeups: list[tuple[MonoMs, GroupName]] = []
         self._wakeup_of: dict[GroupName, MonoMs] = {}
         """Each group's earliest timer. Later ones are set again when it fires."""
@@ -181,8 +187,10 @@ class Planner:
         for name in list(former_since_ms):
             self.follow_wait(view.state, name, view.leases.now_ms)
         self.router_reports.complete_at_ms = MonoMs(view.leases.now_ms + REPETITION_MS)
-        self._dirty = dict.fromkeys((*view.state.groups, *view.state.awaited))
-        for group in view.state.groups.values():
+        names = without_dormant(view.state)
+        self._dirty = dict.fromkeys((*names, *view.state.awaited))
+        self._dormant = {name: None for name in view.state.groups if name not in self._dirty}
+        for group in (view.state.groups[name] for name in names):
             self._update_slot_timers(view, group, range(len(group.slots)))
 
     def follow_wait(self, state: State, name: GroupName, now_ms: MonoMs) -> MonoMs:
@@ -228,6 +236,7 @@ class Planner:
         changed."""
         self._dirty[group] = None
         self._decided_ms.pop(group, None)
+        self._ending_holds.discard(group)
 
     def on_progress(self, group: GroupName, now_ms: MonoMs) -> None:
         """A member's progress has changed, and with it perhaps who is eligible."""
@@ -249,7 +258,8 @@ class Planner:
 
     def next_due_ms(self) -> MonoMs | None:
         """When `plan` must run next, even if no event occurs."""
-        if self._dirty or self._more_expired:
+        has_room = len(self._ending_holds) < GROUPS_PER_PASS
+        if self._dirty or self._more_expired or (self._dormant and has_room):
             return MonoMs(0)
         return self._wakeups[0][0] if self._wakeups else None
 
@@ -261,7 +271,13 @@ class Planner:
             at_ms, name = heapq.heappop(self._wakeups)
             if self._wakeup_of.get(name) == at_ms:
                 del self._wakeup_of[name]
-                self._dirty[name] = None
+                self._ending_holds.discard(name)
+                group = view.state.groups.get(name)
+                can_wait = group is not None and is_dormant(view.state, group)
+                (self._dormant if can_wait else self._dirty)[name] = None
+        room = GROUPS_PER_PASS - len(self._dirty) - len(self._ending_holds)
+        for name in list(islice(self._dormant, max(0, room))):
+            self._dirty[name] = self._dormant.pop(name)
         decisions = self._plan_expiries(view) + (
             self._plan_end_quiet(view) if view.state.quiet_ms else []
         )
@@ -286,6 +302,8 @@ class Planner:
             if planned:
                 self._mark_decided(name, now_ms)
                 decisions += planned
+                if is_dormant(view.state, group):
+                    self._ending_holds.add(name)
         return decisions
 
     def _mark_decided(self, group: GroupName, now_ms: MonoMs) -> None:
@@ -444,6 +462,8 @@ class Planner:
             return [Decision(passed, f"{group.name}: the minimum hold is over")]
         if due_ms is not None:
             self._wake_at(due_ms, group.name)
+        if is_dormant(view.state, group):
+            return []
         overdue, deadline_ms = self._releases.overdue(view, group, self.router_reports)
         if overdue:
             return [Decision(*refusal) for refusal in overdue]

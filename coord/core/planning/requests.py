@@ -24,7 +24,7 @@ from coord.errors import Conflict, NotFound
 def get_group(view: View, name: GroupName) -> Group:
     group = view.state.groups.get(name)
     if group is None:
-        names = ", ".join(sorted(view.state.groups)[:8]) or "none yet"
+        names = ", ".join(sorted(view.state.permanent_names())[:8]) or "none yet"
         raise NotFound(f"there is no group '{name}' (groups: {names})", group=name)
     return group
 

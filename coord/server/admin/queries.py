@@ -14,6 +14,7 @@ from coord.core.availability import count_without_primary
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.invariants import check
 from coord.core.levels import DIAGNOSTICS_LEVEL
+from coord.core.locks import is_dormant, without_dormant
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.failsafe_status import list_restore_waits
 from coord.core.planning.preference import preferences
@@ -95,7 +96,9 @@ class Queries:
         coordinator = self._coordinator
         if request.compare_state:
             coordinator.compare_state()
-        groups = await self._all_groups(call.staleness)
+        names = without_dormant(coordinator.state)
+        unlisted = len(coordinator.state.groups) - len(names)
+        groups = await self._describe(names, call.staleness)
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
         timing, too_slow = self._timing_monitor.evaluate() if self._timing_monitor else (None, [])
@@ -121,6 +124,7 @@ class Queries:
             cluster_name=coordinator.state.settings.cluster_name,
             nodes=nodes,
             groups=groups,
+            unlisted_locks=unlisted,
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
@@ -144,13 +148,23 @@ class Queries:
     ) -> admin_pb2.GetGroupResponse:
         group = find_group(self._coordinator.state, request.name)
         message = self.group_to_proto(group, call.staleness)
+        for index, slot in enumerate(group.slots):
+            if slot.min_hold_ms:
+                age_ms = self._coordinator.cluster_clock.age_ms(slot.granted_at_ms)
+                left_ms = max(0, slot.min_hold_ms - age_ms)
+                message.slots[index].min_hold_left.CopyFrom(duration_to_proto(left_ms))
         return admin_pb2.GetGroupResponse(header=self._headers.now(), group=message)
 
     async def ListGroups(
         self, request: admin_pb2.ListGroupsRequest, call: AdminCall
     ) -> admin_pb2.ListGroupsResponse:
-        groups = await self._all_groups(call.staleness)
-        return admin_pb2.ListGroupsResponse(header=self._headers.now(), groups=groups)
+        state = self._coordinator.state
+        names = without_dormant(state) if request.omit_min_holds else state.groups
+        unlisted = len(state.groups) - len(names)
+        groups = await self._describe(names, call.staleness)
+        return admin_pb2.ListGroupsResponse(
+            header=self._headers.now(), groups=groups, unlisted_locks=unlisted
+        )
 
     async def ListMembers(
         self, request: discovery_pb2.ListMembersRequest, call: AdminCall
@@ -170,7 +184,8 @@ class Queries:
         """A group with its members, scheduled operations, failover times and warnings."""
         state = self._coordinator.state
         message = self._group_cache.to_proto(state, group)
-        message.members.extend(members_to_proto(state, group, self._coordinator.facts))
+        if state.members.get(group.name):
+            message.members.extend(members_to_proto(state, group, self._coordinator.facts))
         now_ms = self._coordinator.cluster_clock.now_ms()
         if state.appointments:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
@@ -199,9 +214,12 @@ class Queries:
 
     def _group_warnings(self, group: Group, message: types_pb2.Group, now_ms: int) -> Warnings:
         state, proposal = self._coordinator.state, ""
+        if is_dormant(state, group) and not state.quiet_ms:
+            return
         vacant = any(slot.owner == NO_SESSION for slot in group.slots)
         # A dry run's group is not in the state, so the planner cannot explain it.
-        if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
+        is_current = self._coordinator.leading and state.groups.get(group.name) is group
+        if vacant and is_current and not group.temporary:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
         timeline = self._coordinator.cluster_clock.timeline
         if not group.deleting:
@@ -210,9 +228,11 @@ class Queries:
             state, group, message.members, now_ms, proposal, message.failsafe, timeline
         )
 
-    async def _all_groups(self, staleness: types_pb2.Staleness | None) -> list[types_pb2.Group]:
+    async def _describe(
+        self, names: Iterable[GroupName], staleness: types_pb2.Staleness | None
+    ) -> list[types_pb2.Group]:
         groups, items = [], 0
-        for name in sorted(self._coordinator.state.groups):
+        for name in sorted(names):
             if items >= ITEMS_PER_STEP:
                 items = 0
                 await asyncio.sleep(0)
@@ -257,7 +277,7 @@ class Queries:
         if request.group:
             groups = [find_group(state, request.group)]
         else:
-            groups = list(state.groups.values())
+            groups = [g for g in state.groups.values() if g.restarts or g.name in state.history]
         histories = [state.history.get(group.name, ()) for group in groups]
         restarts = heapq.nlargest(
             request.limit or DEFAULT_LIMIT,
@@ -309,7 +329,7 @@ def find_group(state: State, name: str) -> Group:
     """Raises NotFound, with a list of existing groups."""
     group = state.groups.get(GroupName(name))
     if group is None:
-        names = ", ".join(sorted(state.groups)[:8]) or "none yet"
+        names = ", ".join(sorted(state.permanent_names())[:8]) or "none yet"
         raise NotFound(f"there is no group '{name[:100]}' (groups: {names})", group=name[:100])
     return group
 

@@ -79,7 +79,7 @@ class Prober:
             return
         state = self._coordinator.state
         if self._groups is None:
-            self._groups = tuple(g.name for g in state.groups.values() if g.spec.probe)
+            self._groups = tuple(g.name for g in state.permanent_groups().values() if g.spec.probe)
             self._probed_s = {h: at for h, at in self._probed_s.items() if h in state.sessions}
         now_s = asyncio.get_running_loop().time()
         for name in self._groups:

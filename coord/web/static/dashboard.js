@@ -49,12 +49,13 @@ function connectedHeadline(latest, all, vacantGroups) {
   // A lock, or a group that has never had a member, is not counted; its row says so.
   const groups = all.filter((group) => stateOf(group) !== "idle" && !group.lock);
   let title = `All ${groups.length} groups have a primary`;
-  if (!all.length) title = "No groups yet";
+  const locks = latest.unlisted_locks;
+  if (!all.length && !locks) title = "No groups yet";
   else if (vacantGroups.length > 1)
     title = `${vacantGroups.length} of ${all.length} groups have no primary`;
   else if (vacantGroups.length) title = `${vacantGroups[0].name} has no primary`;
   else if (!groups.length)
-    title = all.some((group) => group.lock) ? "Only locks are in use" : "No members yet";
+    title = locks || all.some((group) => group.lock) ? "Only locks are in use" : "No members yet";
   else if (groups.length === 2) title = "Both groups have a primary";
   else if (groups.length === 1) title = `${groups[0].name} has a primary`;
   const up = latest.nodes.filter((node) => node.role !== "unreachable").length;
@@ -70,6 +71,7 @@ function connectedHeadline(latest, all, vacantGroups) {
         ? `All ${up} nodes are up`
         : `${up} of ${latest.nodes.length} nodes are up`,
       members > 0 && `, ${plural(members, "member")} live`,
+      locks > 0 && `, ${plural(locks, "temporary lock")}`,
       last && `. The last failover, ${ago} ago${outcome}`,
       ".",
     ],

@@ -6,10 +6,12 @@ import pytest
 
 from coord.core import commands as c
 from coord.core import receipts
+from coord.core.events import GroupChanged
 from coord.core.fsm import admin, locks
 from coord.core.fsm.restore import restore_state
 from coord.core.ids import NO_SESSION
-from coord.core.levels import LOCK_OPTIONS_LEVEL
+from coord.core.levels import LOCK_OPTIONS_LEVEL, MANY_HOLDS_LEVEL
+from coord.core.planning import planner
 from coord.core.planning.explain import explain
 from coord.core.planning.min_holds import MinHoldTimers
 from coord.core.planning.requests import failover
@@ -37,6 +39,13 @@ class Locks(Harness):
         term = self.term()
         self.close("once")
         return term
+
+    def leave_holds(self, count, **fields):
+        own = self.group
+        for number in range(count):
+            self.group = f"held-{number}"
+            self.use(min_hold_ms=500, **fields)
+        self.group = own
 
     def is_empty(self):
         state = self.state
@@ -138,6 +147,68 @@ def test_one_identity_cannot_use_up_the_room_of_others_or_of_operators(monkeypat
     assert not cluster.create("service").error
     cluster.advance_ms(100)
     assert not cluster.take("a", group="four", identity="ann").error
+
+
+@pytest.mark.parametrize("from_snapshot", [False, True])
+def test_minimum_holds_are_bounded_and_leave_room_for_other_locks(monkeypatch, from_snapshot):
+    monkeypatch.setattr(locks, "TEMPORARY_PER_IDENTITY", 1)
+    monkeypatch.setattr(locks, "TEMPORARY_MAX", 2)
+    monkeypatch.setattr(locks, "HOLDS_PER_IDENTITY", 3)
+    monkeypatch.setattr(locks, "HOLDS_MAX", 5)
+    cluster = Locks(MANY_HOLDS_LEVEL)
+    cluster.leave_holds(3, identity="ann")
+    if from_snapshot:
+        cluster.state = decode_state(encode_state(cluster.state))
+
+    def refusal(group, identity, min_hold_ms=0):
+        return cluster.take("a", group=group, identity=identity, min_hold_ms=min_hold_ms).message
+
+    assert "'ann' has 3" in refusal("four", "ann", 500)
+    assert not refusal("four", "ann")
+    assert "'ann' has 4" in refusal("five", "ann")
+    assert not refusal("five", "bob", 500)
+    assert "the cluster has 5" in refusal("six", "bob", 500)
+    assert not refusal("six", "bob") + refusal("seven", "bob")
+    assert "the cluster has 7" in refusal("eight", "bob")
+
+
+def test_the_permanent_groups_are_known_beside_temporary_ones():
+    cluster = Locks(MANY_HOLDS_LEVEL)
+    cluster.leave_holds(2)
+    assert not cluster.state.permanent_groups()
+    for name in ("service", "held-0"):
+        cluster.create(name)
+        assert name in cluster.state.permanent_groups()
+    cluster.apply(c.DeleteGroup(request_id="delete", name="service"))
+    assert list(cluster.state.permanent_groups()) == ["held-0"]
+
+
+@pytest.mark.parametrize(("level", "changed"), [(MANY_HOLDS_LEVEL - 1, 3), (MANY_HOLDS_LEVEL, 1)])
+def test_a_change_for_all_groups_skips_the_dormant_ones(level, changed):
+    cluster = Locks(level)
+    cluster.leave_holds(2)
+    cluster.take("a")
+    for command in (c.EndQuiet(), c.SetDrain(request_id="d", place="zone:b", drained=True)):
+        assert sum(isinstance(one, GroupChanged) for one in cluster.apply(command)) == changed
+
+
+@pytest.mark.parametrize("election", [False, True])
+def test_holds_that_end_together_neither_delay_a_waiter_nor_fill_the_log(monkeypatch, election):
+    monkeypatch.setattr(planner, "GROUPS_PER_PASS", 3)
+    cluster = Locks(MANY_HOLDS_LEVEL)
+    cluster.leave_holds(10)
+    cluster.use(min_hold_ms=500)
+    cluster.take("waiter", LockMode.WAIT)
+    for _ in range(11):  # Without the planner. One long step would count as a stall.
+        cluster.clock_ms += 50
+        cluster.leases.read(cluster.clock_ms)
+    if election:
+        cluster.planner.start(cluster.view)
+    lost = [one.command for _ in range(5) for one in cluster.planner.plan(cluster.view)]
+    assert [one.group for one in lost] == [cluster.group, "held-0", "held-1", "held-2"]
+    assert cluster.planner.next_due_ms() > cluster.leases.now_ms
+    cluster.advance_ms(1500, alive=["waiter"])
+    assert (list(cluster.state.groups), cluster.primary()) == ([cluster.group], "waiter")
 
 
 def test_below_the_feature_level_the_options_change_nothing():

@@ -42,10 +42,12 @@ async def test_no_table_of_a_node_keeps_the_names_of_unused_locks(lock):
 
 
 async def test_the_limit_is_an_error_at_once_and_no_held_lock(lock, monkeypatch):
-    monkeypatch.setattr(locks, "TEMPORARY_PER_IDENTITY", 1)
+    monkeypatch.setattr(locks, "HOLDS_MAX", 1)
     monkeypatch.setattr(locks, "TEMPORARY_MAX", 1)
     async with lock("first", min_hold_ms=600_000):
         pass
     with pytest.raises(TooMuch, match="hold fewer locks"):
-        async with lock("second", timeout_ms=0):
+        async with lock("second", timeout_ms=0, min_hold_ms=1):
             pass
+    async with lock("second", timeout_ms=0) as grant:
+        assert grant.is_held()
