@@ -60,6 +60,8 @@ class GroupOptions:
     """Some of their uses ask for this minimum hold."""
     temporary: bool = False
     """The group is not in the configuration, so those uses create it."""
+    long_blocks: bool = False
+    """Some uses outlast their lease, and take the lock again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -246,6 +248,7 @@ def use_locks(options: Options, rng: SimRandomSource) -> Options:
 
 def _with_lock_options(plan: GroupOptions, options: Options, rng: SimRandomSource) -> GroupOptions:
     plan = replace(plan, min_hold_ms=int(rng.one_of([0, 700]) * options.time_scale))
+    plan = replace(plan, long_blocks=rng.child(f"blocks of {plan.name}").happens(0.5))
     if rng.happens(0.6) or plan.spec.failsafe_ms:
         return plan
     spec = GroupSpec(lease_ms=options.settings.lease_default_ms)

@@ -7,6 +7,7 @@ from functools import partial
 from coord.core.ids import GroupName
 from coord.node.leader import LeaderPhase
 from coord.sim.checks.clocks import check_clocks
+from coord.sim.checks.lock_blocks import check_kept_slots
 from coord.sim.checks.minority import MinorityPhase
 from coord.sim.checks.outage import check_outage
 from coord.sim.checks.overload import OVERLOADS
@@ -192,6 +193,9 @@ class Simulation:
                 member = self.add_member(f"{plan.name}{number + 1}", plan.name)
                 member.takes_locks = number >= plan.members - plan.locks
                 member.creates_lock, member.min_hold_ms = plan.temporary, plan.min_hold_ms
+                member.long_blocks = plan.long_blocks
+                if plan.long_blocks:
+                    member.after_running = partial(check_kept_slots, self.checker, member)
         self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:

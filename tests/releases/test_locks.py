@@ -7,10 +7,10 @@ import pytest
 import coord
 from coord.core.levels import LOCK_LEVEL, LOCK_OPTIONS_LEVEL
 from coord.daemon.local import LocalCluster, Place
-from coord.errors import Conflict, LockTimeout, NotFound
+from coord.errors import Conflict, LockLost, LockTimeout, NotFound
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import releases_below
-from tools.polling import eventually
+from tools.polling import eventually, wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -60,3 +60,24 @@ async def test_beside_an_old_node_the_new_options_are_clear_errors(previous_rele
                 await use("jobs", endpoint, min_hold_ms=3_600_000)
             await use("jobs", endpoint, create=True)
         assert len(cluster.running) == 3
+
+
+async def test_a_lock_is_taken_again_from_old_nodes(previous_release, tmp_path, caplog):
+    settings = '[[group]]\nname = "jobs"\nlease = "2s"\n'
+    places = [run_from(previous_release)]
+    cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=settings, places=places)
+
+    def block():
+        with (
+            coord.sync.Client(endpoints=cluster.endpoints) as client,
+            coord.sync.lock(
+                "jobs", endpoints=cluster.endpoints, end_stuck_callbacks=False
+            ) as grant,
+        ):
+            grant._use._loop.call_soon_threadsafe(grant._use._member.simulate_partition, 3000)
+            wait_for(lambda: "was taken again" in caplog.text)
+            assert client.primary("jobs").term > grant.term
+
+    async with cluster:
+        with pytest.raises(LockLost):
+            await eventually(lambda: asyncio.to_thread(block), ignoring=(NotFound,))

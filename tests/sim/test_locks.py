@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from coord.client.locks.holding import Holding
+from coord.client.locks.tracker import LockTracker
 from coord.core.fsm import locks
 from coord.sim.options import Options
 from coord.sim.runner import Simulation, lock_options
@@ -54,3 +56,17 @@ def test_brief_outages_of_the_nodes_leave_no_lock_to_expire():
     options = lock_options("35")
     assert options.brief_outages
     assert not Simulation("35", options).run(until_s=22).failed
+
+
+@pytest.mark.parametrize("broken", [False, True])
+def test_long_blocks_take_their_own_slot_again(monkeypatch, broken):
+    taken, real = [], Holding._replace
+    monkeypatch.setattr(Holding, "_replace", lambda *args: taken.append(real(*args)))
+    if broken:
+        monkeypatch.setattr(LockTracker, "stop_counts_from", lambda _: 1 << 60)
+    options = Options(duration_s=40, faults=("freeze_member", "isolate_member", "freeze_all_nodes"))
+    plan = options.groups[0]
+    plan = replace(plan, spec=replace(plan.spec, slots=2), members=2, locks=2, long_blocks=True)
+    result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
+    assert (result.failed, "the same slot" in str(result.violations)) == (broken, broken)
+    assert taken or broken

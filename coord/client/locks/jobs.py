@@ -32,7 +32,7 @@ class AwaitedJobs(Scope):
     def block_ended(self, error: BaseException | None) -> None:
         self.package = ""
         jobs = [item.started for item in self._prune()]
-        self._abandoned = set(filter(_is_abandoned, jobs))
+        self._abandoned = {job for job in jobs if _is_abandoned(job)}
         if isinstance(error, asyncio.CancelledError | TimeoutError):
             self._abandoned.update(self._shielded)
 

@@ -22,6 +22,7 @@ from coord.client.callbacks import calls, sequencer
 from coord.client.failsafe import runner as failsafe_runner
 from coord.client.lease import pauses as client_pauses
 from coord.client.lease import stalls
+from coord.client.locks import holding
 from coord.client.member import joining, releases, runner
 from coord.client.member.registration import Registration
 from coord.client.runtime import timers
@@ -38,6 +39,8 @@ INTERVALS = (
     (joining, "OPEN_TIMEOUT_MS"),
     (joining, "RESUME_TIMEOUT_MS"),
     (joining, "REOPEN_MS"),
+    (holding, "RETRY_S"),
+    (holding, "GRANT_MS"),
     (releases, "CLOSE_TIMEOUT_MS"),
     (failsafe_runner, "REOPEN_S"),
     (failsafe_runner, "CLAIM_S"),
@@ -152,6 +155,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         for module in (
             runner,
             joining,
+            holding,
             failsafe_runner,
             sequencer,
             calls,

@@ -1,12 +1,13 @@
 """A member: the real SDK in a simulated process that can crash, freeze and be partitioned."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
 from coord.client.aio import Member
 from coord.client.locks.opening import request_lock
+from coord.client.locks.tracker import LockTracker
 from coord.client.records import Grant, Health
 from coord.client.runtime.timers import POLL_MS
 from coord.client.session import Authority, LeaseTracker
@@ -16,6 +17,7 @@ from coord.core.pauses import READ_EVERY_NS
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
 from coord.sim.cluster.links import SimLinks
+from coord.sim.cluster.lock_blocks import LongBlock
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.streams import SimNodes
 from coord.sim.cluster.witness import SimReporter, resume_witness
@@ -98,6 +100,9 @@ class SimMember:
         self.takes_locks = False
         """Each of its sessions is one use of a lock."""
         self.creates_lock, self.min_hold_ms = False, 0
+        self.long_blocks = False
+        self.after_running: Callable[[], None] = lambda: None
+        self._block: LongBlock | None = None
         self.keeps_lock = False
         """Its next use waits, and does not end."""
         self.knows_failsafe = True
@@ -230,7 +235,7 @@ class SimMember:
         self._loop.spawn(self._main())
 
     def _forget_process(self) -> None:
-        self._member = None
+        self._member = self._block = None
         self.tracker = LeaseTracker()  # Its lease state is lost with the process.
 
     # ---- authority ----
@@ -241,6 +246,12 @@ class SimMember:
             return {}
         authority = self.tracker.authority
         return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
+
+    def kept_terms(self) -> dict[int, int]:
+        """As `primary_terms`, for a lock's block, which may have lost its first term."""
+        if not self._block or self.clock.paused or self.world.now_us < self._unchecked_until_us:
+            return {}
+        return self._block.kept_terms(self.clock.member_ms())
 
     def work(self) -> object:
         """What it runs as primary, also while checks are skipped. False if it runs nothing."""
@@ -273,6 +284,7 @@ class SimMember:
         self.watcher.acked(session, sequence)
 
     def _check_authority(self) -> None:
+        self.after_running()
         if self.tracker.authority is not self._last_authority:
             self._last_authority = self.tracker.authority
             self.watcher.authority_changed(self)
@@ -281,6 +293,11 @@ class SimMember:
 
     def member(self, group: str, member: str, **options: Any) -> Member:
         """As `SharedConnection.member`, on the simulated network."""
+        self._member, self.tracker = self._client(group, member, **options), options["tracker"]
+        self._send_report()
+        return self._member
+
+    def _client(self, group: str, member: str, **options: Any) -> Member:
         options |= {
             "witness": "simulated",
             "end_stuck_callbacks": False,  # That would end the simulator's own process.
@@ -299,8 +316,6 @@ class SimMember:
         client.pool_factory = lambda: SimNodes(self, self._nodes, directory)
         description = f"{self.host} life {self._generation}"
         client._describe_process = lambda: description  # type: ignore[method-assign]
-        self._member, self.tracker = client, options["tracker"]
-        self._send_report()
         return client
 
     def _send_report(self) -> None:
@@ -323,7 +338,7 @@ class SimMember:
                     on_promote=self._promoted,
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
-                    tracker=LeaseTracker(),
+                    tracker=LockTracker() if self.takes_locks else LeaseTracker(),
                 )
                 if self.takes_locks:
                     await self._use_lock(member)
@@ -341,11 +356,22 @@ class SimMember:
         request_lock(member, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms)
         async with member:
             member._require_runner().on_slow_close = lambda: None
+            if self.long_blocks and not final and self.rng.happens(0.5):
+                self._block = LongBlock(self._further_member, self._nodes)
+                leases = self.rng.between(1, 6)
+                await self._block.run(member, leases, lambda: self.left or self.keeps_lock)
+                return
             with suppress(TimeoutError):
                 async with asyncio.timeout(
                     None if final else self.rng.fraction() * self.time_scale
                 ):
                     await self._stop.wait()
+
+    def _further_member(self) -> Member:
+        name = f"{self.name}-{self.rng.token(4).hex()}"
+        member = self._client(self.group, name, capacity=1, tracker=LockTracker())
+        member._witness = ""
+        return member
 
     def _promoted(self, grant: Grant) -> "asyncio.Future[None] | None":
         self.watcher.promoted(self, grant.slot, grant.term)
