@@ -3,7 +3,7 @@
 import asyncio
 import os
 import socket
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -501,7 +501,7 @@ class Member(MemberAliases):
 
     def _begin_closing(self) -> asyncio.Task[None]:
         if self._closing is None or self._closing.cancelled():
-            self._closing = asyncio.create_task(self._leave())
+            self._closing = create_task(self._leave())
         return self._closing
 
     async def _leave(self) -> None:

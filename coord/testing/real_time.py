@@ -50,7 +50,10 @@ def _set_loop_clock(clock: Any) -> None:
     """The running loop's timers keep the time that they have left."""
     loop = asyncio._get_running_loop()
     before_s = loop.time() if loop else 0
-    asyncio.BaseEventLoop.time = clock  # type: ignore[method-assign]
+    previous = asyncio.BaseEventLoop.time
+    for kind in asyncio.BaseEventLoop, asyncio.SelectorEventLoop:
+        if vars(kind).get("time") is previous:  # freezegun may leave a copy in the second.
+            kind.time = clock  # type: ignore[method-assign]
     shift_s = loop.time() - before_s if loop else 0
     for timer in getattr(loop, "_scheduled", ()):
         timer._when += shift_s

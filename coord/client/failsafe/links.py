@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import ssl
+from asyncio.tasks import create_task
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -178,7 +179,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
     def set_peers(self, peers: Sequence[Peer]) -> None:
         self._peers = tuple(peers)
         for listener in self._channels.keys() - {peer.listener for peer in peers}:
-            closing = asyncio.create_task(self._channels.pop(listener).close())
+            closing = create_task(self._channels.pop(listener).close())
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
 

@@ -2,7 +2,7 @@
 requests for promises, and answers those of the primary."""
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
@@ -240,7 +240,7 @@ class FailsafeRunner:
             self._promise_timer = loop.call_later((left_ms + 1) / 1000, self._store_promise, 0)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
+        task = create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

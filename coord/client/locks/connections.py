@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import os
+from asyncio.tasks import create_task
 from collections import deque
 from collections.abc import Iterator
 from concurrent import futures
@@ -146,7 +147,7 @@ class Connections:
     def _close(self, connection: KeptConnection) -> None:
         if connection.idle_timer is not None:
             connection.idle_timer.cancel()
-        task = asyncio.create_task(connection.close())
+        task = create_task(connection.close())
         self._closing.add(task)
         self._receipts.append((connection.target.endpoints, connection.cluster.receipt))
         self._open.remove(connection)

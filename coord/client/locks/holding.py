@@ -7,7 +7,7 @@ and the old one's `on_demote` returns when the new one has it. So some member's 
 """
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context
@@ -76,7 +76,7 @@ class Holding:
 
     def _demoted(self, grant: Grant) -> Awaitable[None]:
         if self._retaking is None:
-            self._retaking = asyncio.create_task(self._retake_after_losses(), context=Context())
+            self._retaking = create_task(self._retake_after_losses(), context=Context())
         self.on_demote(grant)
         return _wait_despite_cancellation(self._relieved)
 
@@ -85,7 +85,7 @@ class Holding:
             await self._runner.changes.until(lambda: self.tracker.session is None)
             if not self.tracker.may_keep_slot:
                 return
-            checking = asyncio.create_task(self._check_min_hold(self.tracker))
+            checking = create_task(self._check_min_hold(self.tracker))
             try:
                 while self.tracker.session is None and self.tracker.may_keep_slot:
                     try:

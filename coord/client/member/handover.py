@@ -7,7 +7,7 @@ before any planned stop, also of a standby, is the member's `withdrawal`.
 """
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext
 
@@ -63,7 +63,7 @@ class Handover:
         elif self._preparing is None or self._prepare_limit[0] != term:
             self.stop_preparing()
             self._prepare_limit = (term, roles.prepare_timeout.ToMilliseconds())
-            self._preparing = asyncio.create_task(self._prepare(roles.session_id, term))
+            self._preparing = create_task(self._prepare(roles.session_id, term))
 
     def close(self) -> None:
         self.stop_preparing()
@@ -118,7 +118,7 @@ class Handover:
         if self._take_request(slot, term) or (slot, term) in self._deferred:
             return
         if self._must_withdraw(slot, term):
-            self._deferred[slot, term] = asyncio.create_task(release_later())
+            self._deferred[slot, term] = create_task(release_later())
         else:
             release()
 

@@ -1,7 +1,7 @@
 """Gets a member its sessions: sends Open, repeats it on other nodes, and handles refusals."""
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Callable
 from contextvars import Context
 
@@ -192,7 +192,7 @@ class Joiner:
 
         if self._streams.load.crowded:
             self.cancel_timer()
-            self._timer = asyncio.create_task(in_turn(), context=Context())
+            self._timer = create_task(in_turn(), context=Context())
         else:
             self.request_session()
 

@@ -7,7 +7,7 @@ ignore a field that they do not know.
 import _thread
 import asyncio
 import threading
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context
@@ -46,7 +46,7 @@ class LossReporter:
             self._unsent.append(self._request(session, slot, term, reason))
             if self._sending is None or self._sending.done():
                 # In an empty context, the task does not count as part of the application's work.
-                self._sending = asyncio.create_task(self._send_all(), context=Context())
+                self._sending = create_task(self._send_all(), context=Context())
 
     def report_before_exit(
         self, session: bytes, slot: int, term: int, reason: str

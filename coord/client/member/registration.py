@@ -3,6 +3,7 @@
 import asyncio
 import json
 import threading
+from asyncio.tasks import create_task
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
@@ -163,7 +164,7 @@ class Registration:
         # Not when the file is written: a busy cluster has a new receipt after every write.
         self._saved_cluster = self._cluster.snapshot()
         if self._saving is None or self._saving.done():
-            self._saving = asyncio.create_task(self._store_latest(self._file))
+            self._saving = create_task(self._store_latest(self._file))
 
     async def _store_latest(self, path: Path) -> None:
         stored = None

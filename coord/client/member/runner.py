@@ -8,7 +8,7 @@ between members to `failsafe.runner`.
 
 import asyncio
 import logging
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections import deque
 from collections.abc import Callable
 from typing import assert_never
@@ -241,8 +241,8 @@ class SessionRunner:
         if self.leaving:
             raise closed_error(self._name)
         self._background = [
-            asyncio.create_task(self._joiner.join_in_background(timeout_ms)),
-            asyncio.create_task(self.monitor.log_losses()),
+            create_task(self._joiner.join_in_background(timeout_ms)),
+            create_task(self.monitor.log_losses()),
         ]
 
     async def leave(self) -> None:

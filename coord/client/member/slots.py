@@ -6,7 +6,7 @@ that a slot is missing, and a linearizable read confirms it. Slot 0 always exist
 
 import asyncio
 import re
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from numbers import Integral
 
 from coord.api.v1 import discovery_pb2, member_pb2
@@ -76,7 +76,7 @@ class SlotCount:
         """Begins a read, unless one is in progress."""
         if not self._closed and (self._reading is None or self._reading.done()):
             self.reads += 1
-            self._reading = asyncio.create_task(self._confirm())
+            self._reading = create_task(self._confirm())
 
     async def close(self) -> None:
         self._closed = True

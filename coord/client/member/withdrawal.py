@@ -5,7 +5,7 @@ never extends a lease or delays the demotion at its end.
 """
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Awaitable, Callable
 from contextvars import Context
 
@@ -86,8 +86,8 @@ class Withdrawal:
             self._answer, self._answered_ms = member_pb2.WithdrawResponse(), self._now()
             self._lasts = lasts
             # In an empty context, a task does not count as part of the application's work.
-            self._repeating = asyncio.create_task(self._repeat(), context=Context())
-            self._waiting = asyncio.create_task(self._wait(), context=Context())
+            self._repeating = create_task(self._repeat(), context=Context())
+            self._waiting = create_task(self._wait(), context=Context())
         else:
             earlier = self._lasts
             self._lasts = lambda: earlier() or lasts()

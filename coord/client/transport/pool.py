@@ -3,7 +3,7 @@ credentials, testing learned addresses, refreshing the node list of an idle clie
 which cluster each endpoint leads to."""
 
 import asyncio
-from asyncio.tasks import sleep
+from asyncio.tasks import create_task, sleep
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from math import inf
@@ -343,7 +343,7 @@ class ChannelPool:
     def _start(self, key: object, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         if key not in self._tasks or self._tasks[key].done():
             self._tasks = {key: task for key, task in self._tasks.items() if not task.done()}
-            self._tasks[key] = asyncio.create_task(work())
+            self._tasks[key] = create_task(work())
 
     def _retire(self, endpoint: str) -> None:
         channel = self._channels.pop(endpoint)

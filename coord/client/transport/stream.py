@@ -2,6 +2,7 @@
 that opens it. `SharedConnection`, `coord.testing` and the simulator bring their own streams."""
 
 import asyncio
+from asyncio.tasks import create_task
 from collections.abc import Callable, Hashable
 from typing import Protocol, TypeAlias
 
@@ -113,8 +114,8 @@ class GrpcStream:
         self._call: SessionCall | None = call
         """None once it has ended: gRPC keeps the connection open as long as this object exists."""
         pool.keep_open(channel)
-        self._writing = asyncio.create_task(self._write(call))
-        self._reading = asyncio.create_task(self._read(call))
+        self._writing = create_task(self._write(call))
+        self._reading = create_task(self._read(call))
 
     def put(self, request: member_pb2.SessionRequest) -> None:
         self._needed.set()

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from asyncio.tasks import create_task
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -42,7 +43,7 @@ async def survey(
         except CoordError as error:
             refused |= not isinstance(error, Unavailable)
 
-    calls = [asyncio.create_task(collect(endpoint)) for endpoint in endpoints]
+    calls = [create_task(collect(endpoint)) for endpoint in endpoints]
     try:
         waiting = set(calls)
         while waiting and not any(answer.identity for answer in answers.values()):
