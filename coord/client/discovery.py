@@ -2,6 +2,7 @@
 
 import asyncio
 import weakref
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from types import TracebackType
@@ -183,7 +184,7 @@ class Client:
         refusals, metadata = Refusals(pool), pool.metadata()
         while True:
             endpoint, wait_ms = refusals.pick()
-            await asyncio.sleep(wait_ms / 1000)
+            await sleep(wait_ms / 1000)
             await self._claim_loop()
             request = discovery_pb2.WatchRequest(
                 group=group_for(group or ""), after_index=after_index, progress=True
@@ -250,7 +251,7 @@ class Client:
         refusals, metadata = Refusals(pool), pool.metadata()
         while True:
             endpoint, wait_ms = refusals.pick()
-            await asyncio.sleep(wait_ms / 1000)
+            await sleep(wait_ms / 1000)
             await self._claim_loop()
             left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:

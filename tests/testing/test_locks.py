@@ -106,8 +106,8 @@ async def test_a_lost_lock_ends_an_async_block(locks, waits):
 def test_the_options_of_production_are_ignored(locks):
     production = {"endpoints": "https://127.0.0.1:1", "tls": coord.Tls(ca="missing"), "token": "x"}
     for options in production, coord.from_environment():
-        with coord.sync.lock("order-1", create=True, **options):
-            assert locks.is_held("order-1")
+        with coord.sync.lock("orders/Müller", create=True, **options):
+            assert locks.is_held("orders/Müller")
 
 
 def test_nothing_outlasts_the_with_block():
