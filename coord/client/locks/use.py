@@ -206,8 +206,9 @@ class LockUse:
                 raise
             finally:
                 self._leaving.set()
-                for timer in filter(None, (self._lease_timer, self._overdue_timer)):
-                    timer.cancel()
+                for timer in (self._lease_timer, self._overdue_timer):
+                    if timer is not None:
+                        timer.cancel()
                 # Unlike `Member.close`, these can be cancelled.
                 await (self._holding.close() if self._holding else member._begin_closing())
 
