@@ -79,3 +79,25 @@ def test_a_heartbeat_that_went_to_a_failed_node_does_not_hold_back_the_next():
     tracker.hedge(now + 500)
     tracker.acked(now + 600, S1, answered)
     assert next_heartbeat(tracker)[0] <= now + 1750
+
+
+def test_work_that_stops_is_renewed_at_the_usual_interval():
+    tracker = overloaded(primary(0))
+    tracker.step_down(1100, 0)
+    assert next_heartbeat(tracker)[0] == 2000
+
+
+def test_a_new_term_is_confirmed_at_once():
+    assert only(SendHeartbeat, overloaded(standby(0)).roles(1100, S1, 10, {0: 7}))
+
+
+def test_a_later_heartbeat_is_aligned_to_the_wall_clock_too():
+    tracker = overloaded(standby(0))
+    tracker.tick(1000, wall_ms=1010)
+    assert next_heartbeat(tracker)[0] == 2990
+
+
+def test_nothing_is_queued_behind_an_unanswered_heartbeat():
+    tracker = overloaded(standby(0))
+    now, _ = next_heartbeat(tracker)
+    assert next_heartbeat(tracker)[0] == now + 3000

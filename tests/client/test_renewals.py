@@ -10,7 +10,7 @@ import pytest
 from coord.client.callbacks import exiting, processes
 from coord.client.lease.blocked_loop import _LoopWatch
 from coord.client.runtime.lateness import LatenessMeter
-from coord.client.session import Demote
+from coord.client.session import Demote, WarnAtRisk
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 from tests.support.clocks import SharedClock
 
@@ -97,3 +97,20 @@ def test_no_session_is_closed_while_a_child_still_runs(monkeypatch, tmp_path):
         exiting.close_sessions(os.open(tmp_path / "sessions", os.O_RDONLY), {child})
         process.kill()
     assert running == [False]
+
+
+def test_a_renewed_lease_warns_again_when_it_is_at_risk():
+    tracker = primary()
+    assert only(WarnAtRisk, tracker.tick(2000))
+    sent = tracker.begin_renewal(2100)
+    assert sent.session == S1
+    tracker.finish_renewal(2200, sent, 10, {0: 7})
+    assert only(WarnAtRisk, tracker.tick(4100))
+
+
+def test_a_session_that_ends_while_a_renewal_begins_is_not_renewed(monkeypatch):
+    tracker = primary()
+    monkeypatch.setattr(
+        "coord.client.session.holder_deadline_ms", lambda *_: tracker.closed(1, S1, "expired", "")
+    )
+    assert tracker.begin_renewal(1) is None

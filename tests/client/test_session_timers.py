@@ -193,3 +193,35 @@ def test_a_new_session_cancels_the_wish_to_reopen():
     tracker.closed(0, S1, "expired", "")
     open_session(tracker, 0, S2)
     assert tracker.stopped(0, 0, 7) == []
+
+
+def test_each_grant_waits_once_for_a_pause_to_show():
+    tracker = standby()
+    tracker.roles(50, S1, 9, {}, clock_lag_ms=200)
+    for now, owned in ((100, {0: 7}), (600, {0: 7, 1: 8})):
+        for later in (0, 199):
+            assert not only(Promote, tracker.roles(now + later, S1, 10, owned, clock_lag_ms=200))
+        assert tracker.wake_at() == now + 200
+        assert only(Promote, tracker.tick(now + 200))
+
+
+def test_heartbeats_are_aligned_to_the_wall_clock():
+    tracker = standby()
+    tracker.tick(1010, wall_ms=50_030)
+    assert tracker.wake_at() == 1980
+
+
+def test_the_timeouts_follow_the_roles_that_have_them():
+    tracker = LeaseTracker()
+    assert tracker.timeout_factor == 1
+    for given, expected in (((500, 1.5), (500, 1.5)), ((None, 0), (500, 1))):
+        tracker.set_timeouts(*given)
+        assert (tracker.release_timeout_ms, tracker.timeout_factor) == expected
+
+
+def test_a_stop_margin_counts_until_it_is_removed():
+    tracker = LeaseTracker()
+    remove = tracker.add_stop_margin(lambda: 700)
+    assert tracker.failsafe.stop_margin_ms() == 700
+    remove()
+    assert tracker.failsafe.stop_margin_ms() == 0

@@ -1,10 +1,13 @@
 """coord.fencing.files: files, and objects in stores that write conditionally."""
 
+import fcntl
 import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import ANY, Mock, call
 
 import pytest
 
@@ -188,3 +191,30 @@ def test_a_version_that_ignores_the_term_is_reported():
     store.look, store.put = lambda _: ("content hash", 7), lambda *_: True
     with pytest.raises(CoordError, match="version did not change"):
         ObjectGuard(store, "state").write(8, b"same content")
+
+
+@pytest.mark.parametrize("step", ["touch", "unlink", "replace"])
+@pytest.mark.parametrize("other_term", [7, 8])
+def test_a_writer_is_overtaken_before_each_of_its_steps(tmp_path, monkeypatch, step, other_term):
+    def overtaken(*arguments, **options):
+        monkeypatch.undo()
+        guard.write(other_term, b"other")
+        return getattr(Path, step)(*arguments, **options)
+
+    guard = FileGuard(tmp_path / "state")
+    guard.advance(6)
+    (tmp_path / ".state.new-6-1").touch()
+    monkeypatch.setattr(Path, step, overtaken)
+    with pytest.raises(StaleTerm, match=str(guard.path)) if other_term > 7 else nullcontext():
+        guard.write(7, b"own")
+    assert guard.path.read_bytes() == (b"other" if other_term > 7 else b"own")
+
+
+@pytest.mark.parametrize("leftover", ["new-6-1", "term-6"])
+def test_only_an_unfinished_file_of_another_user_is_waited_for(tmp_path, monkeypatch, leftover):
+    (tmp_path / f".state.{leftover}").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "unlink", Mock(side_effect=PermissionError))
+        patch.setattr(fcntl, "flock", flock := Mock(wraps=fcntl.flock))
+        FileGuard(tmp_path / "state").advance(7)
+    assert (call(ANY, fcntl.LOCK_EX) in flock.mock_calls) == leftover.startswith("new")

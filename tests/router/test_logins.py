@@ -2,8 +2,12 @@
 tests/databases/test_router_logins.py has real servers."""
 
 import asyncio
+import socket
 import ssl
+from contextlib import ExitStack
 from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -278,3 +282,70 @@ async def test_only_a_target_without_known_rules_waits_for_slow_nodes(world, kno
     assert admitting.done() == known
     answer.set_result(ListMembersResponse(members=[member(rules("*"))]))
     assert bool((await admitting).refusal) != known
+
+
+async def test_a_server_that_does_not_answer_holds_up_no_caller_for_long(world, monkeypatch):
+    answer = asyncio.Future()
+    monkeypatch.setattr(logins, "probe_mysql", lambda *_, **__: answer)
+    admitting = asyncio.create_task(world.admit())
+    for _ in range(100):
+        world.now += 0.02
+        await asyncio.sleep(0)
+    assert admitting.done()
+    answer.set_result(Probe())
+    with pytest.raises(OSError, match="no answer"):
+        await admitting
+    assert await world.admit() == Admission()
+
+
+@pytest.mark.parametrize(("reported", "probes"), [(rules(), 1), (LoginRules(), 0)])
+async def test_a_standby_that_is_down_is_probed_rarely_and_by_its_rules(world, reported, probes):
+    world.members = [member(rules())]
+    await world.admit()
+    world.members.append(member(reported, "b"))
+    world.probe, world.probed = OSError(), []
+    for _ in range(5):
+        await world.admit(1)
+    assert world.probed == [(USER, False)] * probes
+
+
+async def test_a_former_target_counts_as_a_standby_after_a_while(world):
+    world.members = [member(rules("*")), member(rules(), "b")]
+    assert (await world.admit()).warning is None
+    for after_s, warns in ((4.5, False), (0.5, True)):
+        world.now += after_s
+        assert bool((await world.logins.admit(world, "b", ADDRESSES["b"])).warning) == warns
+
+
+@pytest.mark.parametrize("host", ["fd00::/8", "10.?.*", "db.example"])
+async def test_the_own_name_is_looked_up_only_for_a_rule_that_has_a_name(host, monkeypatch):
+    look_up = AsyncMock(side_effect=socket.gaierror)
+    monkeypatch.setattr(asyncio.get_running_loop(), "getnameinfo", look_up)
+    assert await logins._sources(ADDRESSES["a"], rules(host)) == ["127.0.0.1"]
+    assert look_up.called == (host == "db.example")
+
+
+async def test_each_route_to_a_server_gives_an_own_address(monkeypatch):
+    routes = {
+        (socket.AF_INET, "192.0.2.1"): "192.0.2.7",
+        (socket.AF_INET6, "2001:db8::1"): "2001:db8::7",
+        (socket.AF_INET6, "::ffff:192.0.2.2"): "::ffff:192.0.2.8",
+    }
+
+    class Socket(ExitStack):
+        def __init__(self, family, kind):
+            super().__init__()
+            self.family = family
+
+        def connect(self, address):
+            self.own = give(routes.get((self.family, address[0]), OSError()))
+
+        def getsockname(self):
+            return self.own, 0
+
+    names = {"db": ["192.0.2.9", *(ip for _, ip in routes)]}
+    monkeypatch.setattr(logins, "resolve", AsyncMock(side_effect=names.get))
+    monkeypatch.setattr(logins, "socket", SimpleNamespace(**vars(socket) | {"socket": Socket}))
+    assert await logins._sources("db:1", rules()) == ["192.0.2.7", "2001:db8::7", "192.0.2.8"]
+    with pytest.raises(OSError, match="no route"):
+        await logins._sources("192.0.2.9:1", rules())

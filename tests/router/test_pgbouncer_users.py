@@ -85,3 +85,27 @@ def test_the_copy_is_private_and_stands_in_for_no_other_file(file, tmp_path):
     assert (tmp_path / LAST_GOOD_FILE).stat().st_mode & 0o777 == 0o600
     with pytest.raises(ConfigError, match="cannot read"):
         UsersFile(tmp_path / "mistyped", tmp_path)
+
+
+@pytest.mark.parametrize(
+    "users", [{b'a"b': b""}, {b"n" * 127: b"s" * 2047}], ids=["quote", "longest"]
+)
+def test_unusual_users_are_read_as_they_were_written(users):
+    assert parse_users(format_users(users)) == (users, "")
+
+
+def test_a_file_that_ends_within_a_character_has_a_bad_line():
+    assert "line 3" in parse_users(TEXT.encode("utf-16") + b'"')[1]
+
+
+def test_the_copy_is_written_only_after_a_change_and_its_failure_is_reported(file, tmp_path):
+    restarted = UsersFile(file.path, tmp_path)
+    (tmp_path / LAST_GOOD_FILE).unlink()
+    (tmp_path / LAST_GOOD_FILE).mkdir()
+    for reader in (file, restarted):
+        settle(reader)
+        assert reader.problem == ""
+    file.path.write_text(FIRST)
+    settle(file)
+    assert list(file.users) == [b"shop"]
+    assert "cannot write" in file.problem

@@ -6,7 +6,9 @@ import pytest
 
 from coord.core import receipts
 from coord.core.commands import CheckReceipt, EndQuiet, RaiseLevel, SetAddresses
+from coord.core.events import GroupChanged
 from coord.core.fsm.restore import EPOCH_MAX, epoch_at, restore_state
+from coord.core.fsm.rollback import SITES_KEPT, SPARE_EPOCHS
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import UNKNOWN_HEIRS
@@ -291,3 +293,60 @@ def test_a_receipt_becomes_proof_when_a_node_returns_at_its_site(pair, has_warne
     node.examine(run_at(pair, "axc").state, shown, 0)
     node.on_barrier(state, [token], 0)
     assert node.due(state, 0) == shown.receipt
+
+
+# ---- records and limits ----
+
+
+@pytest.mark.parametrize(("client", "named"), [("", "a client"), ("ann", "client ann")])
+def test_the_recovery_is_recorded_and_announced(pair, client, named):
+    pair.create("empty")
+    old, receipt = copy_of(pair), grant(pair, "lost")
+    evidence = (
+        f"{named} has seen log index {pair.index} and term {pair.state.last_term} of a lost "
+        f"history; the nodes were at index {old.index} and term {old.state.last_term}"
+    )
+    events = old.apply(CheckReceipt(receipt=receipt, client=client, at_ms=NOW_MS))
+    entry, transition = old.state.rollback, old.state.history["payments"][-1]
+    assert (entry.actor, entry.action, entry.outcome) == ("", "rollback", evidence)
+    assert entry.target == old.state.settings.cluster_id
+    assert (transition.index, transition.at_ms, transition.partial) == (old.index, NOW_MS, True)
+    assert GroupChanged("empty") in events
+
+
+@pytest.mark.parametrize(("beyond", "epoch"), [(0, EPOCH_MAX - SPARE_EPOCHS), (1, 1)])
+def test_the_clock_counts_while_it_leaves_enough_epochs(pair, beyond, epoch):
+    old, minutes = copy_of(pair), EPOCH_MAX - SPARE_EPOCHS + 1 + beyond
+    assert recovers(old, grant(pair, "lost"), EPOCH_START_MS + minutes * EPOCH_MS)
+    assert old.state.settings.epoch == epoch
+
+
+def test_the_latest_sites_are_kept_under_their_leaders_addresses(pair):
+    assert run_at(pair, "ab cd ef " * SITES_KEPT).state.sites == tuple("ace" * 99)[-SITES_KEPT:]
+
+
+def test_ignored_receipts_are_counted_and_only_the_latest_are_remembered(pair):
+    node, state, receipt = Receipts(), pair.state, grant(copy_of(pair), "trial")
+    shown = [Shown(receipt, str(number), True) for number in range(UNMATCHED_MAX + 1)]
+    for one in shown:
+        assert [node.examine(state, one, 0), node.examine(state, one, 0)] == [True, False]
+        node.on_barrier(state, [node.barrier_due(state)], 0)
+    pair.apply(EndQuiet())
+    node.add_to_report(report := NodeReport(), state, 0)
+    assert report.receipts_ignored == len(shown)
+    assert [node.examine(state, one, 0) for one in shown[:2]] == [True, False]
+
+
+def test_the_barriers_of_two_processes_have_different_tokens(pair):
+    shown, tokens = Shown(grant(copy_of(pair), "trial"), "", True), set()
+    for node in (Receipts(seed=b"1"), Receipts(seed=b"2")):
+        node.examine(pair.state, shown, 0)
+        tokens.add(node.barrier_due(pair.state))
+    assert [token >> 56 for token in tokens] == [16, 16]
+
+
+def test_a_state_without_a_key_issues_nothing_and_misses_nothing(pair):
+    starting = Harness().state
+    assert receipts.issue(starting) == Receipts().issue(starting) == b""
+    assert not Receipts().examine(starting, Shown(b"short", ""), 0)
+    assert receipts.find_missing(replace(pair.state, marks=b""), grant(pair, "lost")) is None

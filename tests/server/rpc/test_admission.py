@@ -217,3 +217,15 @@ async def test_an_error_right_after_a_streams_first_reply_is_delivered(serving):
             call = env.members.Session(messages, timeout=10)
             with pytest.raises(grpc.aio.AioRpcError, match="INVALID_ARGUMENT"):
                 [response async for response in call]
+
+
+@pytest.mark.parametrize("part", ["released", "close", "exited"])
+async def test_excess_heartbeats_do_not_hold_up_a_member_that_stops(
+    clock, admission, serving, monkeypatch, part
+):
+    monkeypatch.setattr(context, "WAIT_MAX_S", 0.05)
+    async with serving() as env:
+        admission.excess.charge("other client", 10)
+        for name in ("beat", part):
+            request = member_pb2.HeartbeatRequest(**{name: {"session_id": bytes(16)}})
+            assert (await env.members.Heartbeat(request).code() is EXHAUSTED) == (name == "beat")

@@ -12,6 +12,7 @@ from coord.config.access import Access, Role, token_digest
 from coord.errors import PermissionDenied, Unavailable
 from coord.server.rpc.auth import Authorizer, Caller
 from coord.system import SystemClock
+from coord.wire.identity import CLUSTER_UID_KEY, RECEIPT_KEY
 
 RULE = Access(name="ann", role=Role.MEMBER, groups=("a",), token_sha256=token_digest("secret"))
 TOKEN = (("authorization", "Bearer secret"),)
@@ -72,3 +73,34 @@ async def test_the_watch_of_a_removed_rule_ends(serving, one_node):
         authorizer.set_access([])
         await env.server.interceptor.end_untrusted_streams()
         assert await watch.code() is grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize("rules", [[RULE], []])
+async def test_the_rule_is_checked_again_after_the_wait_for_the_identity(serving, one_node, rules):
+    node = one_node()
+    node.create("a")
+    authorizer = Authorizer(node.clock, entries=[RULE])
+
+    async def catch_up(**_):
+        node.state.settings = replace(node.state.settings, cluster_uid="uid")
+        authorizer.set_access(rules)
+
+    node.read_barrier = catch_up
+    async with serving(node, authorizer=authorizer) as env:
+        request = discovery_pb2.ListMembersRequest(group="a")
+        call = env.discovery.ListMembers(request, metadata=(*TOKEN, (CLUSTER_UID_KEY, b"uid")))
+        assert (await call.code()).name == ("OK" if rules else "UNAVAILABLE")
+
+
+@pytest.mark.parametrize("role", [Role.VIEWER, Role.ROUTER, Role.MEMBER, None])
+async def test_a_receipt_counts_by_the_role_of_its_client(serving, one_node, role):
+    node, shown = one_node(), []
+    node.create("a")
+    node.examine_receipt = shown.append
+    rules, token = ([], ()) if role is None else ([replace(RULE, role=role)], TOKEN)
+    async with serving(node, authorizer=Authorizer(node.clock, entries=rules)) as env:
+        for metadata in (token, (*token, (RECEIPT_KEY, b"receipt"))):
+            request = discovery_pb2.ListMembersRequest(group="a")
+            await env.discovery.ListMembers(request, metadata=metadata)
+    client = "'ann' at 127.0.0.1" if rules else "127.0.0.1"
+    assert shown == [(b"receipt", client, role is Role.VIEWER)]
