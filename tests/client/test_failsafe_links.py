@@ -7,6 +7,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ import coord
 from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.client.failsafe.addresses import AddressChoice, Addresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
+from coord.client.failsafe.links import GrpcLinks
 from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.member.registration import Registration
 from coord.client.session import LeaseTracker
@@ -241,3 +243,30 @@ def test_members_of_other_groups_do_not_import_what_the_mode_needs():
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert "coord.client.aio" in modules
     assert {"coord.config", "cryptography"}.isdisjoint(modules)
+
+
+async def test_a_port_is_free_after_its_close_and_can_be_inherited(tmp_path):
+    opened, endpoint = [], None
+    for _ in range(2):
+        links = GrpcLinks("g", "a", Addresses("127.0.0.1"), SystemRandomSource(), None)
+        await links.close()  # It need not have been opened.
+        listener, endpoint = await links.open(str(tmp_path), (), endpoint)
+        opened.append((listener, endpoint))
+        await links.close()
+    assert opened[0] == opened[1]
+    assert (endpoint.port, endpoint.random_incarnation) == (0, "")
+
+
+@pytest.mark.parametrize(("lease_ms", "ping_ms"), [(3000, 1000), (30_000, 3000)])
+async def test_the_timeouts_of_a_link_grow_with_a_long_lease(
+    tmp_path, monkeypatch, lease_ms, ping_ms
+):
+    connect = Mock(return_value=AsyncMock(unary_unary=Mock(return_value=AsyncMock())))
+    monkeypatch.setattr("coord.client.failsafe.links.open_channel", connect)
+    links = GrpcLinks("g", "a", Addresses("127.0.0.1"), SystemRandomSource(), None)
+    listener, _ = await links.open(str(tmp_path), (), None)
+    try:
+        await links.ask(replace(B, listener=listener), failsafe_pb2.PromiseRequest(), lease_ms)
+    finally:
+        await links.close()
+    assert connect.call_args.args[2]["grpc.keepalive_time_ms"] == ping_ms

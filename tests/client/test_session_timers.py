@@ -225,3 +225,11 @@ def test_a_stop_margin_counts_until_it_is_removed():
     assert tracker.failsafe.stop_margin_ms() == 700
     remove()
     assert tracker.failsafe.stop_margin_ms() == 0
+
+
+def test_a_failed_member_confirms_no_term_and_still_reports_its_restart():
+    tracker, status = standby(), object()
+    tracker.report_failed(True)
+    tracker.report_restart(status)
+    (heartbeat,) = only(SendHeartbeat, tracker.roles(1000, S1, 10, {0: 7}))
+    assert (heartbeat.taken, tracker.restart_status) == ((), status)

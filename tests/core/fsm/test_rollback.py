@@ -11,6 +11,7 @@ from coord.core.fsm.restore import EPOCH_MAX, epoch_at, restore_state
 from coord.core.fsm.rollback import SITES_KEPT, SPARE_EPOCHS
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.levels import FEATURE_LEVEL
+from coord.core.restarts import Restart, RestartStep
 from coord.core.state import UNKNOWN_HEIRS
 from coord.node.receipts import (
     RESEND_MS,
@@ -350,3 +351,21 @@ def test_a_state_without_a_key_issues_nothing_and_misses_nothing(pair):
     assert receipts.issue(starting) == Receipts().issue(starting) == b""
     assert not Receipts().examine(starting, Shown(b"short", ""), 0)
     assert receipts.find_missing(replace(pair.state, marks=b""), grant(pair, "lost")) is None
+
+
+def test_every_release_computes_the_same_mark(pair):
+    state = replace(pair.state, applied=7, marks=bytes(range(48)))
+    receipts.add_mark(state, "id", 5)
+    assert state.marks[48:].hex() == "00000000000000077d578e52bdb7375b"
+
+
+def test_an_older_receipt_of_the_own_history_is_not_passed_on(pair):
+    older, _ = grant(pair, "one"), grant(pair, "two")
+    assert not Receipts().examine(pair.state, Shown(older, ""), 0)
+
+
+def test_a_rolling_restart_ends_with_the_recovery(pair):
+    old, restart = copy_of(pair), Restart(id="r", steps=(RestartStep(member="a"),))
+    old.state.groups["payments"] = replace(old.state.groups["payments"], restarts=(restart,))
+    assert recovers(old, grant(pair, "lost"))
+    assert old.state.groups["payments"].restarts[0].outcome.startswith("all nodes were rolled back")

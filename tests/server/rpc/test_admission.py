@@ -9,13 +9,15 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2_grpc
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
+from coord.client.transport.channel import error_of
 from coord.limits import scheduler
 from coord.limits.quota import Quota
 from coord.server import serve
 from coord.server.member.service import BACKLOG_MAX
 from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
-from tests.support.server.calls import code
+from coord.server.rpc.auth import REQUEST_BYTES_MAX
+from tests.support.server.calls import code, rpc_error
 from tests.support.server.one_node import Clock
 from tests.support.waiting import until
 
@@ -229,3 +231,14 @@ async def test_excess_heartbeats_do_not_hold_up_a_member_that_stops(
         for name in ("beat", part):
             request = member_pb2.HeartbeatRequest(**{name: {"session_id": bytes(16)}})
             assert (await env.members.Heartbeat(request).code() is EXHAUSTED) == (name == "beat")
+
+
+async def test_the_refusal_of_a_large_request_states_its_size_and_the_limit(serving):
+    request = discovery_pb2.GetPrimaryRequest(group="g" * REQUEST_BYTES_MAX)
+    async with serving() as env:
+        error = error_of(await rpc_error(env.discovery.GetPrimary(request)))
+    assert "a request of this kind" in error.message
+    assert (error.facts["size"], error.facts["limit"]) == (
+        str(request.ByteSize()),
+        str(REQUEST_BYTES_MAX),
+    )

@@ -98,7 +98,8 @@ async def test_a_receipt_counts_by_the_role_of_its_client(serving, one_node, rol
     node.create("a")
     node.examine_receipt = shown.append
     rules, token = ([], ()) if role is None else ([replace(RULE, role=role)], TOKEN)
-    async with serving(node, authorizer=Authorizer(node.clock, entries=rules)) as env:
+    options = {"authorizer": Authorizer(node.clock, entries=rules)} if rules else {}
+    async with serving(node, **options) as env:
         for metadata in (token, (*token, (RECEIPT_KEY, b"receipt"))):
             request = discovery_pb2.ListMembersRequest(group="a")
             await env.discovery.ListMembers(request, metadata=metadata)
