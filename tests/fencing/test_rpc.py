@@ -101,8 +101,8 @@ async def echo_async(requests, context):
 
 
 @pytest.mark.parametrize("handler", [echo, echo_async])
-async def test_a_busy_stream_yields_to_a_newer_term_at_a_synchronous_handler(handler):
-    guard = TermInterceptor(Fences("payments"), reading=["/shop.Ledger/Get"])
+async def test_a_busy_stream_yields_to_a_newer_term_at_a_synchronous_handler(handler, tmp_path):
+    guard = TermInterceptor(Fences("payments", directory=tmp_path), reading=["/shop.Ledger/Get"])
     server = grpc.aio.server(ThreadPoolExecutor(4), interceptors=[guard], options=OPTIONS)
     streams = {"Echo": grpc.stream_stream_rpc_method_handler(handler)}
     ledger = service(pay=lambda request, _: request, pay_all=lambda request, _: [request] * 2)

@@ -87,7 +87,6 @@ TESTS = (
     "tests/router/test_pgbouncer_users.py",
     "tests/fencing/test_files.py",
     "tests/fencing/test_rpc.py",
-    "tests/fencing/test_web.py",
     "tests/fencing/test_*callers.py",
 )
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Found, RaiseLevel, Reasoning
+from coord.core.commands import Found, RaiseLevel, Reasoning, Renew, ReportLoss, Taken
 from coord.core.fsm.transaction import Transaction
 from coord.core.levels import DOWNTIME_LEVEL
 from coord.core.state import Cause, Group, GroupSpec
@@ -101,3 +101,15 @@ def test_a_start_takes_over_a_temporary_group_but_no_other_and_creates_no_invali
 def test_no_group_is_created_beyond_the_limit(pair, monkeypatch):
     monkeypatch.setattr("coord.core.fsm.admin.GROUPS_MAX", 2)
     assert [pair.create(name).error for name in ("second", "third")] == ["", "TooMuch"]
+
+
+def test_later_reports_of_both_owners_complete_a_transition(pair):
+    pair.apply(RaiseLevel(level=DOWNTIME_LEVEL))
+    lost = pair.term()
+    pair.release("a")
+    taken = Taken(handle=pair.session("b").handle, slot=0, term=pair.term(), delay_ms=9)
+    pair.apply(Renew(taken=(taken,)))
+    pair.apply(ReportLoss(group="payments", member="a", slot=0, term=lost, reason="full disk"))
+    transition = pair.state.history["payments"][-1]
+    assert transition.acknowledged_ms == 9
+    assert transition.evidence.endswith("a reports: full disk")

@@ -85,3 +85,12 @@ def test_nobody_is_left_out_at_the_end_of_a_series_or_without_the_fastest_follow
     assert leader.write(b"x", expects_proposal=False) == {"n2": 1, "n3": 1}
     leader.engine.disconnected("n3")
     assert leader.write(b"x") == {"n2": 1}
+
+
+def test_a_reply_that_leaves_the_window_full_causes_no_message():
+    leader = Leader()
+    reply = AppendReply(success=True, next_index=leader.engine.status().last_index + 1)
+    for _ in range(100):
+        sent = leader.write(*[b"x" * 2 * SMALL_BYTES] * 8)
+    assert not sent["n2"]
+    assert leader.deliver("n2", leader.term, append_reply=reply).outbox == []
