@@ -21,8 +21,7 @@ def no_collection():
     gc.enable()
 
 
-@pytest.mark.parametrize("many_members", [False, True])
-async def test_a_spare_stream_that_could_not_connect_stops_trying(many_members):
+async def test_a_spare_stream_that_could_not_connect_stops_trying():
     loop, attempts = asyncio.get_running_loop(), []
 
     def refuse(_, writer):
@@ -38,12 +37,10 @@ async def test_a_spare_stream_that_could_not_connect_stops_trying(many_members):
             [endpoint], tls=None, token=None, clock=SystemClock(), rng=FixedRandom()
         )
         paths = Paths(pool, None, ended)
-        if many_members:
-            paths.load.keep_measuring()
         try:
             paths.open_spare(endpoint)
             await eventually(lambda: attempts and not paths.spares)
-            # gRPC tries twice a second. A postponed cleanup would take at least 10 s.
+            # gRPC tries twice a second.
             await eventually(lambda: loop.time() > attempts[-1] + 1, timeout_s=9)
         finally:
             await pool.close()

@@ -23,7 +23,6 @@ from coord.client.runtime.timers import lateness_meter
 from coord.client.session import LeaseTracker
 from coord.client.transport.stream import StreamFactory
 from coord.interfaces import MemberMs
-from coord.net.overload import LoadMeter
 from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
@@ -131,7 +130,7 @@ class _LoopWatch:
         self.loop = asyncio.get_running_loop()
         self.calls: set[int] = set()
         self._thread = threading.get_ident()
-        self._meter, self._load = meter, LoadMeter.of_members()
+        self._meter = meter
         self._keepers: dict[LeaseKeeper, None] = {}
         self._lease_ms = 0
         """The shortest."""
@@ -159,9 +158,7 @@ class _LoopWatch:
         if self.loop.is_closed():
             return None
         blocked_ms = self._meter.blocked_ms() if self.loop.is_running() else 0
-        # A loop that is busy with its members would only get more load from a call for each.
-        patience = 3 if self._load.slowed_by_members else 1
-        wait_ms = patience * min(BLOCKED_MS, self._lease_ms // 10) - blocked_ms
+        wait_ms = min(BLOCKED_MS, self._lease_ms // 10) - blocked_ms
         # After a stop of the whole process, this thread may run before the loop does.
         was_blocked, self._was_blocked = self._was_blocked, wait_ms <= 0
         if wait_ms > 0:

@@ -59,12 +59,9 @@ class StallMonitor:
         """`LeaseKeeper` calls it in that thread."""
         self._kept_ms = self._clock.member_ms()
 
-    def lease_ran_out(self, ended_ms: MemberMs, *, one_of_many: bool = False) -> str:
-        """Logs the stall that is to blame, and returns a summary. Empty if there is none, or if
-        another of this process's many members has just done so."""
-        margin_ms, warned_ms = self._margin_ms(), self._meter.warned_ms
-        if one_of_many and warned_ms is not None and warned_ms > ended_ms - margin_ms:
-            return ""
+    def lease_ran_out(self, ended_ms: MemberMs) -> str:
+        """Logs the stall that is to blame, and returns a summary. Empty if there is none."""
+        margin_ms = self._margin_ms()
         stall = self._meter.between(ended_ms - margin_ms, ended_ms)
         # A stall that fills the margin would have cost the lease with any nodes. Shorter delays
         # are to blame only if the nodes seemed well.

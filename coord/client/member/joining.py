@@ -1,9 +1,8 @@
 """Gets a member its sessions: sends Open, repeats it on other nodes, and handles refusals."""
 
 import asyncio
-from asyncio.tasks import create_task, sleep
+from asyncio.tasks import sleep
 from collections.abc import Callable
-from contextvars import Context
 
 from coord.api.v1 import member_pb2
 from coord.client.member.connection import NO_ANSWER, ConnectionMonitor
@@ -83,7 +82,7 @@ class Joiner:
         """When the first request began. None after a second one, because Opened does not say which
         request it answers."""
         self._requests = 0
-        self._timer: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._refusal: CoordError | None = None
         """For `join` to raise."""
         self._refusals = Refusals(pool)
@@ -152,10 +151,8 @@ class Joiner:
             self.request_session()
 
     async def _identify(self, timeout_ms: int) -> None:
-        if self._pool.cluster.must_ask:
-            async with self._streams.load.connecting(timeout_ms / 1000):
-                if not self._leaving():
-                    await self._pool.identify(timeout_ms / 2000)
+        if self._pool.cluster.must_ask and not self._leaving():
+            await self._pool.identify(timeout_ms / 2000)
 
     async def _wait_for_session(self, timeout_ms: int) -> None:
         answered = await self._changes.until(
@@ -181,20 +178,6 @@ class Joiner:
         self._refusals = Refusals(self._pool)
         self._unanswered, self._was_delivered = True, False
         self.send_pending_open()
-
-    def rejoin(self) -> None:
-        """Requests the next session, when this process has room for it."""
-
-        async def in_turn() -> None:
-            await self._streams.load.admit()
-            if not self._leaving():
-                self.request_session()
-
-        if self._streams.load.crowded:
-            self.cancel_timer()
-            self._timer = create_task(in_turn(), context=Context())
-        else:
-            self.request_session()
 
     async def withdraw(self) -> None:
         """Keeps an unanswered request from leaving a session behind, which could hold slots for a

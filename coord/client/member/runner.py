@@ -59,7 +59,6 @@ from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
 from coord.errors import AlreadyExists, reason_of
 from coord.interfaces import Clock, MemberMs
-from coord.system import thread_cpu_s
 from coord.system.logqueue import sdk_logger
 from coord.wire.restarts import decode_notice, encode_status
 
@@ -333,8 +332,7 @@ class SessionRunner:
         """All slots are lost together, so only the first demotion leads to a report."""
         if (ended_ms := self.tracker.take_expiry()) is None:
             return
-        many = self._streams.load.crowded and self._streams.overloaded
-        stall = self._stalls.lease_ran_out(ended_ms, one_of_many=many)
+        stall = self._stalls.lease_ran_out(ended_ms)
         if stall and not self._streams.overloaded:  # A report costs a call and two log entries.
             self.report_loss(slot, term, stall)
 
@@ -451,10 +449,7 @@ class SessionRunner:
                 self.expedite_heartbeat()
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
-                # Hundreds of warnings a second would add to the overload.
-                many = self._streams.load.crowded and self._streams.overloaded
-                level = logging.DEBUG if many else logging.WARNING
-                self._log(level, "at risk: %s: %s", self._name, why)
+                self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
                 for slot, term in self.ownership.terms().items():
                     self.callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
@@ -464,7 +459,7 @@ class SessionRunner:
             case Reopen(why):
                 self._log(logging.INFO, "rejoining: %s: %s", self._name, why)
                 self.monitor.interrupted("ended", why)
-                self._joiner.rejoin()
+                self._joiner.request_session()
             case LogWarning(text):
                 self._log(logging.WARNING, "%s: %s", self._name, text)
             case AskPromise():
@@ -505,11 +500,10 @@ class SessionRunner:
         self._tick_timer = None if at is None else DeadlineTimer(self._pool.clock, at, self._tick)
 
     def _tick(self) -> None:
-        self._tick_timer, now, started_s = None, self._now(), thread_cpu_s()
+        self._tick_timer, now = None, self._now()
         self._lateness.ran_ms = now
         self._follow_load()
         self._run_actions(self.tracker.tick(now, self._pool.clock.wall_ms()))
-        self._streams.load.handled_s += thread_cpu_s() - started_s
 
     def _follow_load(self) -> None:
         self.tracker.set_overloaded(self._streams.overloaded, self._streams.reserve_ms)

@@ -14,7 +14,6 @@ from coord.client.transport.paths import Paths, StreamPath
 from coord.client.transport.stream import SessionStream, StreamFactory
 from coord.errors import CoordError
 from coord.interfaces import MemberMs
-from coord.net.overload import LoadMeter
 
 SURVEY_POLL_MS = 200
 SLOW_LEASES = 2
@@ -64,15 +63,10 @@ class HedgedStreams:
         return None if main is None else main.stream.endpoint
 
     @property
-    def load(self) -> LoadMeter:
-        """That of this process."""
-        return self._paths.load
-
-    @property
     def overloaded(self) -> bool:
-        """Whether this process is, or the main stream's node has said so within a lease."""
+        """Whether the main stream's node has said so within a lease."""
         until_ms = self._overloaded_until_ms
-        return self.load.overloaded or (until_ms > 0 and self._now() < until_ms)
+        return until_ms > 0 and self._now() < until_ms
 
     def connect(self) -> None:
         """Opens the main stream, now or as soon as a node's backoff has ended."""
@@ -252,10 +246,11 @@ class HedgedStreams:
             # Handshakes that can wait must not compete with the attempts of any member.
             slow = self.overloaded or now < paths.slow_until_ms
             has_room = not slow and not self._pool.unanswered.any(self._pool.clock.engine_s())
-            # Many members of one process take turns. Those of separate ones must not all go at
-            # once when an overload ends, unless they would have no path if their node failed.
-            checked = has_room and paths.check_spares(path, now)
-            if checked or (paths.spares and not self.load.crowded):
+            if has_room:
+                paths.check_spares(path, now)
+            # Members must not all connect at once when an overload ends, unless they would have no
+            # path if their node failed.
+            if has_room or paths.spares:
                 self._check_spares_ms = now + self._pool.spare_check_ms()
 
     def _handle_redirect(self, path: StreamPath, endpoints: Sequence[str]) -> None:

@@ -126,10 +126,10 @@ class PathSearch:
         return min(left_ms, wait_ms) if wait_ms > READ_S * 1000 else 0
 
     def _overload_patience_ms(self, now: int) -> int:
-        """If this process or the other nodes are overloaded, no path is faster. Then only a sign
-        that this one is dead leads to an attempt."""
+        """If the other nodes are overloaded too, no path is faster. Then only a sign that this one
+        is dead leads to an attempt."""
         paths = self._paths
-        if not (paths.load.overloaded or paths.most_nodes_busy):
+        if not paths.most_nodes_busy:
             return 0
         return max(0, max(path.sent_ms for path in paths.all()) + 2 * paths.answer_ms - now)
 

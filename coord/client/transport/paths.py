@@ -1,13 +1,11 @@
 """A member's open streams, a main one and spare ones, and what is known about each of them."""
 
 from dataclasses import dataclass
-from functools import cached_property
 
 from coord.api.v1 import member_pb2
 from coord.client.transport import hedging
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.interfaces import MemberMs
-from coord.net.overload import LoadMeter
 
 SPARES_MAX = 8
 """A further spare stream replaces the oldest."""
@@ -52,10 +50,6 @@ class Paths:
         self.most_nodes_busy = False
         """As that answer said."""
 
-    @cached_property
-    def load(self) -> LoadMeter:
-        return LoadMeter.of_members()
-
     def all(self) -> list[StreamPath]:
         return [self.main, *self.spares] if self.main else list(self.spares)
 
@@ -64,7 +58,7 @@ class Paths:
 
     def working(self, endpoint: str) -> StreamPath | None:
         paths = [path for path in self.all() if path.stream.endpoint == endpoint]
-        slow = paths and (self.load.overloaded or self._pool.clock.member_ms() < self.slow_until_ms)
+        slow = paths and self._pool.clock.member_ms() < self.slow_until_ms
         return next((path for path in paths if slow or path.silent_since_ms is None), None)
 
     def best_spare(self) -> StreamPath | None:
@@ -100,8 +94,8 @@ class Paths:
             self.spares.append(self.main)
         self.main, self.returning = path, None
 
-    def check_spares(self, main: StreamPath, now: MemberMs) -> bool:
-        """Keeps one idle stream to each of the best other nodes. False if one has to wait."""
+    def check_spares(self, main: StreamPath, now: MemberMs) -> None:
+        """Keeps one idle stream to each of the best other nodes."""
         others = [name for name in self._pool.spare_endpoints() if name != main.stream.endpoint]
         missing = others[: self._pool.spares]
         for spare in self.spares[::-1]:
@@ -114,10 +108,7 @@ class Paths:
             elif unused:
                 self.close_spare(spare)
         for endpoint in missing:
-            if not (self._pool.is_connected(endpoint) or self.load.admit_spare()):
-                return False
             self.open_spare(endpoint)
-        return True
 
     async def close(self) -> None:
         streams = [path.stream for path in self.all()]

@@ -43,7 +43,6 @@ from coord.errors import (
     Unavailable,
 )
 from coord.interfaces import Clock, RandomSource
-from coord.net.overload import LoadMeter
 from coord.system.logqueue import sdk_logger
 from coord.system.timeouts import scaled
 from coord.wire.identity import is_foreign_error
@@ -63,8 +62,6 @@ SURVEY_PAUSE_MS = 500
 """The minimum pause between two surveys of the endpoints."""
 BUSY_SURVEY_S = 10.0
 """The timeout of a survey after one that all nodes have received and none has answered."""
-CLOSE_SPREAD_S = 40.0
-"""Closing a channel costs two heartbeats, and a node that dies leaves one to each member."""
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open at most this long for unary calls in progress."""
 
@@ -227,10 +224,6 @@ class ChannelPool:
         """Keeps `channel` open for a stream until `release`, even if it is replaced meanwhile."""
         self._streams.append(channel)
 
-    def cleanup_delay_s(self) -> float:
-        """In a process with many members, for what a node's failure has left behind."""
-        return CLOSE_SPREAD_S * (0.25 + self._rng.fraction())
-
     def release(self, channel: grpc.aio.Channel) -> None:
         self._streams.remove(channel)
         self._close_if_unused(channel)
@@ -353,9 +346,6 @@ class ChannelPool:
 
     def _close_if_unused(self, channel: grpc.aio.Channel) -> None:
         async def close() -> None:
-            is_idle = channel.get_state() is grpc.ChannelConnectivity.IDLE
-            if is_idle and LoadMeter.of_members().crowded:
-                await sleep(self.cleanup_delay_s())
             await channel.close(UNUSED_CHANNEL_S)
             self._retired.discard(channel)
             self._known_certificates.pop(channel, None)

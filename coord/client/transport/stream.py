@@ -13,12 +13,8 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport import hedging
-from coord.client.transport.causes import was_never_sent
-from coord.client.transport.channel import CONNECT_TIMEOUT_S
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
-from coord.net.overload import LoadMeter
-from coord.system import thread_cpu_s
 from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.stream")
@@ -105,9 +101,7 @@ class GrpcStream:
         self._on_message = on_message
         self._on_end = on_end
         self._unsent: asyncio.Queue[member_pb2.SessionRequest] = asyncio.Queue(unsent_max)
-        self._needed = asyncio.Event()
         self._pool = pool
-        self._load = LoadMeter.of_members()
         channel = self._channel = pool.channel(endpoint)
         stub = member_pb2_grpc.MemberServiceStub(channel)
         call = stub.Session(metadata=pool.metadata())
@@ -118,14 +112,12 @@ class GrpcStream:
         self._reading = create_task(self._read(call))
 
     def put(self, request: member_pb2.SessionRequest) -> None:
-        self._needed.set()
         try:
             self._unsent.put_nowait(request)
         except asyncio.QueueFull:
             self._cancel()
 
     def _cancel(self) -> None:
-        self._needed.set()
         if self._call is not None:
             self._call.cancel()
 
@@ -162,8 +154,6 @@ class GrpcStream:
         error: CoordError | None = None
         checked = None
         try:
-            if self._load.crowded:
-                await self._until_needed(call)
             while isinstance(response := await call.read(), member_pb2.SessionResponse):
                 header = response.header
                 # The client may have moved to another cluster since the stream was opened.
@@ -173,17 +163,9 @@ class GrpcStream:
                     self._pool.note_response(self.endpoint, header)
                 elif receipt := header.receipt:
                     self._pool.cluster.keep_receipt(receipt)
-                if response.HasField("acks"):
-                    self._load.count(id(self))
-                started_s = thread_cpu_s()
                 self._on_message(self, response)
-                self._load.handled_s += thread_cpu_s() - started_s
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
-            # Freeing the calls of a failed node would delay the heartbeats that replace them. But
-            # gRPC repeats a failed attempt to connect for as long as its call exists.
-            if self._load.crowded and not was_never_sent(rpc_error.details() or ""):
-                asyncio.get_running_loop().call_later(self._pool.cleanup_delay_s(), call.cancel)
         except Unavailable as foreign:
             error = foreign
         except asyncio.CancelledError:
@@ -196,18 +178,3 @@ class GrpcStream:
             self._writing.cancel()
             self._pool.release(self._channel)
             self._on_end(self, error)
-
-    async def _until_needed(self, call: SessionCall) -> None:
-        """A node that dies ends a spare stream of most members. Reading all those ends at once
-        would delay the heartbeats that have to move."""
-        loop = asyncio.get_running_loop()
-        established_s = loop.time() + CONNECT_TIMEOUT_S
-
-        def ended(_: object) -> None:
-            # gRPC would go on trying a connection that could not be opened.
-            is_new = loop.time() < established_s
-            loop.call_later(0 if is_new else self._pool.cleanup_delay_s() / 4, self._needed.set)
-
-        if not (self._needed.is_set() or call.done()):
-            call.add_done_callback(ended)
-            await self._needed.wait()

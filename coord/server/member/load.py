@@ -6,7 +6,7 @@ from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName
 from coord.core.state import State
 from coord.engine.interface import DiskGrade
-from coord.net.overload import LoadMeter
+from coord.server.monitoring.overload import LoadMeter
 from coord.store.v1 import peer_pb2
 
 

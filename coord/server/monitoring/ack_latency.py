@@ -11,8 +11,8 @@ from typing import Final
 from coord.core.events import Event, Renewed
 from coord.core.ids import SessionId
 from coord.interfaces import Clock
-from coord.net.overload import LoadMeter
 from coord.node.interface import Coordinator
+from coord.server.monitoring.overload import LoadMeter
 from coord.store.v1 import peer_pb2
 
 SAMPLES_MAX: Final = 1_000

@@ -75,7 +75,7 @@ class Measurements:
     """The name of that node."""
     late: Sequence[LatePrimary] = ()
     busy: bool = False
-    """Most nodes can hardly keep up with their members (`coord.net.overload`)."""
+    """Most nodes can hardly keep up with their members (`coord.server.monitoring.overload`)."""
     sessions: int = 0
     """The most in the window, because an overload ends sessions."""
 

@@ -12,7 +12,7 @@ from typing import Any
 from coord.core.events import Event, Renewed
 from coord.core.ids import NodeName
 from coord.core.levels import FEATURE_LEVEL
-from coord.net.overload import LoadMeter
+from coord.server.monitoring.overload import LoadMeter
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.kernel import SimKernel, SimLoop
 from coord.store.v1 import peer_pb2

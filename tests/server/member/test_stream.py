@@ -11,9 +11,9 @@ from coord.core.levels import FAILSAFE_LEVEL
 from coord.errors import InvalidArgument, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
-from coord.net.overload import LoadMeter
 from coord.server.member import service as module
 from coord.server.member.service import COMMAND_BYTES, OPEN_TIMEOUT_MS, MemberService
+from coord.server.monitoring.overload import LoadMeter
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.renewals import RenewalFilter

@@ -53,9 +53,8 @@ class Counts:
 
 
 def make_independent() -> None:
-    """The members of a process adapt to their common load, and limit their attempts together.
+    """The members of a process limit their attempts together.
     Without that, each acts as in a process of its own, which would cost too much here."""
-    patch("coord.net.overload.STREAMS_MIN", sys.maxsize).start()
     own = property(cache(lambda pool: Unanswered()))
     patch("coord.client.transport.stream.StreamFactory.unanswered", own).start()
 
