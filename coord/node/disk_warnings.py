@@ -26,7 +26,7 @@ def disk_warnings(report: peer_pb2.NodeReport) -> Iterator[StatusWarning]:
     elif report.disk_grade in (DiskGrade.RECENTLY_SLOW, DiskGrade.SLOW):
         yield ClusterCode.DISK_SLOW(
             f"{node} has had slow disk syncs in the last 30 s",
-            ", and leads only if no node is better; give its journal a faster disk",
+            ", and leads only if no node is better; check its disk, and whether it has enough CPU",
         )
     margin = RECOVERED_FACTOR if report.disk_grade == DiskGrade.LOW else 1
     # Every node that has measured its free space also states its version.
