@@ -80,8 +80,10 @@ class Admission:
 
     def is_exempt(self, method: str) -> bool:
         """Whether to use `run_exempt` now, instead of a share. Operators need the status most from
-        a node that is short of CPU, where the share of reads makes it take four times as long."""
-        return method == "GetStatus" and self.clock.engine_s() >= self._status_due_s
+        a node that is short of CPU, where the share of reads makes it take four times as long.
+        Members that reconnect still go first."""
+        due_s = max(self._status_due_s, self._paused_until_s)
+        return method == "GetStatus" and self.clock.engine_s() >= due_s
 
     async def run_exempt(self, work: Coroutine[Any, Any, bytes]) -> bytes:
         self._status_due_s = inf

@@ -38,12 +38,11 @@ OWN_QUEUE: Final = frozenset(
         "Failover",
         "ReportRouter",
         "Withdraw",
-        "GetStatus",
     }
 )
 """gRPC keeps a queue of new calls for each registered method and one for all other methods, and
 accepts from them in turn. So these methods never wait behind a flood of reads, and such a flood
-gets at most two turns however many methods it uses."""
+gets one turn however many methods it uses."""
 
 OPTIONS: Final = {
     # Otherwise two nodes can bind the same port without an error.
