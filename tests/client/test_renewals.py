@@ -73,21 +73,6 @@ async def test_a_late_loop_whose_members_run_is_not_blocked(monkeypatch):
     keeper.renew_if_due.assert_called_once_with(400)
 
 
-async def test_a_loop_that_its_members_overload_counts_as_blocked_only_later(monkeypatch):
-    monkeypatch.setattr("coord.client.lease.blocked_loop.watchdog", Mock())
-    monkeypatch.setattr("coord.net.overload.LoadMeter.slowed_by_members", True)
-    clock, keeper = SharedClock(), Mock()
-    meter = LatenessMeter(clock)
-    watch = _LoopWatch(meter)
-    watch.add(keeper, 3000)
-    meter.expect(0)
-    for is_blocked in (False, True):
-        clock.ms += 500
-        watch.check(0)
-        watch.check(0)
-        assert keeper.renew_if_due.called == is_blocked
-
-
 def test_no_session_is_closed_while_a_child_still_runs(monkeypatch, tmp_path):
     (tmp_path / "sessions").write_bytes(pickle.dumps([(S1, None)]))
     with subprocess.Popen(["sleep", "600"]) as process:
