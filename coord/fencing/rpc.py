@@ -190,7 +190,10 @@ class _StreamContext:
         self._caller = caller
 
     async def read(self) -> Any:
-        return await self._caller.wait(self._context.read)
+        request = await self._caller.wait(self._context.read)
+        if request is not grpc.aio.EOF:
+            self._caller.check()
+        return request
 
     async def write(self, message: Any) -> None:
         await self._caller.wait(self._context.write, message)

@@ -160,3 +160,20 @@ async def test_the_reads_and_writes_of_a_grpc_context_are_interrupted(fences, re
     guarded = await TermInterceptor(fences).intercept_service(find, Mock(method="/s/Pay"))
     await guarded.stream_stream(None, context)
     assert context.abort.call_args.args[0] is grpc.StatusCode.FAILED_PRECONDITION
+
+
+async def test_a_handler_that_reads_from_the_context_gets_no_stale_message(fences):
+    received = []
+
+    async def serve(_, context):
+        while (message := await context.read()) is not grpc.aio.EOF:
+            received.append(message)
+
+    context = Mock(read=AsyncMock(side_effect=[1, 2, 3, 4, grpc.aio.EOF]), abort=AsyncMock())
+    context.invocation_metadata.return_value = [("x-coord-term", "7"), ("x-coord-slot", "1")]
+    handler = await TermInterceptor(fences).intercept_service(
+        AsyncMock(return_value=grpc.stream_unary_rpc_method_handler(serve)), Mock(method="/a/b")
+    )
+    await handler.stream_unary(None, context)
+    assert received == [1, 2]
+    context.abort.assert_awaited_once()
