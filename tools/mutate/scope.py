@@ -6,6 +6,7 @@ from pathlib import Path
 SOURCES = (
     # Lease rules
     "coord/core/leases.py",
+    "coord/core/claims.py",
     "coord/core/failsafe.py",
     "coord/core/planning/planner.py",
     "coord/client/session.py",
