@@ -1,6 +1,6 @@
 """Roles lost when one node fails, and recovery after all nodes have stalled.
 
-600 SDK members (--members), each with TLS connections of its own, are primaries of their own groups
+350 SDK members (--members), each with TLS connections of its own, are primaries of their own groups
 at a lease of 3 s. In each round the leader is killed, the leader is frozen, the busier follower is
 frozen, and the leader's syncs take 0.75 s. Then all nodes stall for 4 s. With
 --peers etcd, etcd gets the same faults of one node. --only chooses among the faults.
@@ -56,7 +56,7 @@ async def start_nodes(system: System) -> AsyncIterator[tuple[LocalCluster, Async
 
 async def measure(
     quick: bool,
-    members: int = 600,
+    members: int = 350,
     lease_ms: int = 3000,
     rounds: int = 0,
     peers: str = "",
