@@ -1,6 +1,7 @@
 """The options and fixtures of all tests. tests/support/tiers.py chooses which tests run."""
 
 import gc
+import logging
 import os
 import signal
 from pathlib import Path
@@ -12,6 +13,7 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
+from coord.system.logqueue import stderr  # noqa: E402
 from tests.support import crashes, forking, scheduling, tiers  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
@@ -64,6 +66,16 @@ def _forked_programs(request):
         if not (request.config.getoption("no_fork") or path.startswith(NOT_FORKED)):
             forking.install(patch)
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _default_logging():
+    """A test that calls a program's `main` in this process also sets up that program's log."""
+    root = logging.getLogger()
+    level = root.level
+    yield
+    root.removeHandler(stderr)
+    root.setLevel(level)
 
 
 @pytest.fixture

@@ -265,7 +265,7 @@ MUTANTS = {
         "",
     ),
     "a slot is accepted only while the lease is valid": (
-        "if self._deadline - now <= self.lease_ms // (2 if queued else 3):",
+        "if self._deadline - now <= self.lease_ms // 3:",
         "if False:",
     ),
     "opening a session starts no lease": (
