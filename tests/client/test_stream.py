@@ -16,7 +16,6 @@ from coord.client.transport.hedging import (
     Lease,
     Unanswered,
 )
-from coord.net import overload
 from tests.support.randomness import FixedRandom
 
 Response = member_pb2.SessionResponse
@@ -162,8 +161,8 @@ class Member:
 def create(monkeypatch):
     def create(*args, **options):
         member = Member(*args, **options)
-        fake = SimpleNamespace(get_running_loop=lambda: member, Lock=object)
-        for module in (hedged_streams, path_search, overload):
+        fake = SimpleNamespace(get_running_loop=lambda: member)
+        for module in (hedged_streams, path_search):
             monkeypatch.setattr(module, "asyncio", fake)
         return member
 

@@ -1,6 +1,7 @@
 """All of coord.testing beside frozen clocks and mocks. test_cluster.py has the run under xdist."""
 
 import asyncio
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -25,9 +26,17 @@ PAST, FUTURE = "2001-02-03", "2090-01-01"
 
 @contextmanager
 def no_sleep():
-    with mock.patch("asyncio.sleep") as first, mock.patch("time.sleep") as second:
+    real_sleep, callers = time.sleep, set()
+
+    def sleep(seconds):
+        """Other threads of this process sleep too, such as the one that watches for hung tests."""
+        callers.add(sys._getframe(1).f_globals["__name__"].partition(".")[0])
+        real_sleep(seconds)
+
+    with mock.patch("asyncio.sleep") as async_sleep, mock.patch("time.sleep", sleep):
         yield
-    assert first.call_count == second.call_count == 0
+    async_sleep.assert_not_called()
+    assert "coord" not in callers
 
 
 def frozen_again():
