@@ -64,7 +64,10 @@ OPTIONS: Options = {
 """For every connection to a node or to another member."""
 MEMBER_OPTIONS: Options = {
     **OPTIONS,
-    **PATIENT_CONNECT,
+    # A member tries other nodes meanwhile. If it gave up early, overloaded nodes would spend their
+    # time on handshakes that nobody waits for. With more time, the kernel's pauses between SYNs
+    # would grow beyond 2 s, and delay the return after a partition.
+    "grpc.min_reconnect_backoff_ms": 5000,
     # Unanswered heartbeats make a member try other paths, so pings only free dead connections. A
     # node that stalls for some seconds must not have to repeat all handshakes afterwards.
     # A ping costs a third as much as a heartbeat. The node would send its own after 20 s.
@@ -165,9 +168,14 @@ def _parse_endpoint(text: str, has_tls: bool) -> str:
     return endpoint
 
 
+def _with_patient_connect(options: Options) -> dict[str, int | str]:
+    longer = {key: max(int(ms), int(options.get(key, 0))) for key, ms in PATIENT_CONNECT.items()}
+    return {**options, **longer}
+
+
 def with_longer_timeouts(options: Options, factor: float) -> Options:
     """For a slow peer: multiplies the timeouts for connecting and for pings, and their interval."""
-    patient = {**options, **PATIENT_CONNECT}
+    patient = _with_patient_connect(options)
     interval = "grpc.keepalive_time_ms"
     if factor > 1:  # gRPC pings at most once a second, whatever this says.
         patient[interval] = max(int(patient[interval]), 1000)
@@ -182,9 +190,9 @@ def open_channel(
     # gRPC shares one connection between channels with equal options.
     connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
     defaults = [proxy_option(), ("coord.connection", connection)]
-    least = {} if credentials is None else PATIENT_CONNECT
-    patience = {key: max(int(ms), int(options.get(key, 0))) for key, ms in least.items()}
-    arguments = list({**dict(defaults), **options, **patience}.items())
+    if credentials is not None:
+        options = _with_patient_connect(options)
+    arguments = list({**dict(defaults), **options}.items())
     with prompt_events():
         if credentials is None:
             return grpc.aio.insecure_channel(endpoint, options=arguments)
