@@ -13,6 +13,7 @@ from hyperframe.frame import DataFrame, PingFrame
 
 import coord
 from coord.client.transport.channel import (
+    MEMBER_OPTIONS,
     OPTIONS,
     endpoints_or_default,
     error_of,
@@ -189,6 +190,21 @@ async def test_a_slow_tls_handshake_succeeds(tmp_path):
         async with (
             slow_proxy(port) as endpoint,
             open_channel(endpoint, coord.Tls(ca=ca).credentials(), OPTIONS) as channel,
+        ):
+            await asyncio.wait_for(channel.channel_ready(), TIMEOUT_S)
+    finally:
+        await node.stop(None)
+
+
+@pytest.mark.slow
+async def test_a_member_waits_for_the_handshake_of_an_overloaded_node():
+    node = grpc.aio.server()
+    port = node.add_insecure_port("127.0.0.1:0")
+    await node.start()
+    try:
+        async with (
+            slow_proxy(port, 2.5) as endpoint,
+            open_channel(endpoint, None, MEMBER_OPTIONS) as channel,
         ):
             await asyncio.wait_for(channel.channel_ready(), TIMEOUT_S)
     finally:

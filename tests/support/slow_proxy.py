@@ -7,7 +7,7 @@ DELAY_S = 0.8
 
 
 @asynccontextmanager
-async def slow_proxy(port):
+async def slow_proxy(port, delay_s=DELAY_S):
     """Yields the endpoint of a proxy for this local port."""
 
     async def copy(reader, writer):
@@ -16,7 +16,7 @@ async def slow_proxy(port):
         writer.close()
 
     async def forward_late(client_reader, client_writer):
-        await asyncio.sleep(DELAY_S)
+        await asyncio.sleep(delay_s)
         node_reader, node_writer = await asyncio.open_connection("127.0.0.1", port)
         await asyncio.gather(
             copy(client_reader, node_writer),
