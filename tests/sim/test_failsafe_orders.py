@@ -51,6 +51,16 @@ class Run:
             self.wait(0.1)
         pytest.fail(f"still waiting: {self.record()}")
 
+    def play(self, order, gap_s, hangs):
+        """A process that does not hang is only cut off from the nodes, and goes on promising."""
+        self.cut(self.old)
+        if hangs:
+            self.old.freeze(machine=False)
+        self.wait(2.5)
+        for event in order:
+            getattr(self, event)()
+            self.wait(gap_s)
+
     def record(self):
         return self.sim.leader().replica.state.groups["a"].failsafe
 
@@ -95,15 +105,10 @@ def orders(*events):
 
 
 def play(order, *, same_host, gap_s, hangs):
-    """A process that does not hang is only cut off from the nodes, and goes on promising."""
     with closing(Run(1 + ("lose_primary" in order), same_host=same_host)) as run:
-        run.cut(run.old)
-        if hangs:
-            run.old.freeze(machine=False)
-        run.wait(2.5)
-        for event in order:
-            getattr(run, event)()
-            run.wait(gap_s)
+        # If both processes live on, either may get the id, and then needs proof of a crash.
+        run.new.witnessed |= not same_host and "resume" in order
+        run.play(order, gap_s, hangs)
         run.until(lambda: run.new.primary_terms() or run.old.primary_terms())
         run.until(lambda: not run.record().former_term)
 
@@ -151,6 +156,26 @@ def test_the_replacement_waits_while_its_predecessor_promises(same_host):
         run.wait(8)
         assert run.primary.primary_terms()
         run.kill()
+        run.until(run.new.primary_terms)
+
+
+@pytest.mark.parametrize(
+    ("order", "gap_s", "hangs"),
+    [
+        ("replace lose_primary resume restart", 3, False),
+        ("lose_primary replace restart resume", 0.3, True),
+    ],
+)
+def test_a_process_on_another_host_waits_after_a_crash_without_a_witness(order, gap_s, hangs):
+    """`old` wins the id back. But `new` may be primary or promising, and only a process on its own
+    host can show that it is not. That one joins once `old` is stopped."""
+    with closing(Run(2, same_host=False)) as run:
+        run.play(order.split(), gap_s, hangs)
+        run.wait(15)
+        assert run.old.tracker.session
+        assert run.record().former_term
+        assert not run.old.primary_terms()
+        run.old.leave()
         run.until(run.new.primary_terms)
 
 
