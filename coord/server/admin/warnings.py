@@ -89,7 +89,8 @@ def group_warnings(
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
-        yield GroupCode.PAUSED(f"paused{why}", f": no automatic transition{until}")
+        remedy = f"; to end the pause, run: coordctl resume {group.name}"
+        yield GroupCode.PAUSED(f"paused{why}", f": no automatic transition{until}{remedy}")
     yield from _health_warnings(group, members)
     yield from diagnostic_warnings(members)
     yield from _objective_warnings(state, group)
@@ -135,7 +136,7 @@ def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) ->
     if recent >= limit > 0:
         yield GroupCode.FAILOVER_LIMIT(
             f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's limit",
-            ": the next one waits for an operator",
+            f": the next one waits for an operator; see: coordctl history {group.name}",
         )
 
 
@@ -193,7 +194,9 @@ def _standby_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warn
         )
     elif owners and len(zones) == 1 and "" not in zones:
         summary = f"all eligible members are in zone {zones.pop()}"
-        yield GroupCode.SINGLE_ZONE(summary, ": its loss takes the group down")
+        yield GroupCode.SINGLE_ZONE(
+            summary, ": its loss takes the group down; add a member in another zone"
+        )
 
 
 def _passed_over_warnings(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> Warnings:
@@ -209,7 +212,7 @@ def _passed_over_warnings(state: State, group: Group, age_ms: Callable[[WallMs],
             for transition in reversed(state.history.get(group.name, ()))
             if any(move.old == member for move in transition.moves)
         )
-        why = f": {next(causes, 'cause unknown')}"
+        why = f": {next(causes, 'cause unknown')}; see its log"
         yield GroupCode.PASSED_OVER(f"{member} lost its slot before it served", why, member=member)
 
 
@@ -229,7 +232,7 @@ def _failsafe_warnings(
 
 def _health_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
     for one in members:
-        why = one.detail and f": {one.detail}"
+        why = f": {one.detail}" if one.detail else "; see its log"
         if one.health == types_pb2.HEALTH_DEGRADED:
             yield GroupCode.MEMBER_DEGRADED(f"{one.id} reports itself degraded", why, member=one.id)
         elif one.health == types_pb2.HEALTH_FAILED:
@@ -249,13 +252,14 @@ def _objective_warnings(state: State, group: Group) -> Warnings:
     last, limit_ms = last_failover(state.history.get(group.name, ())), group.spec.objective_ms
     if group.lock or last is None or not limit_ms:
         return
+    remedy = f"; see: coordctl history {group.name}"
     if last.unserved_ms:
         summary = "the last failover missed the objective"
-        yield GroupCode.OBJECTIVE_MISSED(summary, ": its successor never served")
+        yield GroupCode.OBJECTIVE_MISSED(summary, f": its successor never served{remedy}")
     elif last.delay_ms > limit_ms:
         took = f"{'at least ' if last.partial else ''}{last.delay_ms} ms"
         summary = f"the last failover took {took}, above the objective of {limit_ms} ms"
-        yield GroupCode.OBJECTIVE_MISSED(summary)
+        yield GroupCode.OBJECTIVE_MISSED(summary, remedy)
 
 
 def _drill_warnings(state: State, group: Group, wall_ms: int) -> Warnings:
@@ -296,7 +300,8 @@ def cluster_warnings(
     if not quorum and not is_new:
         exception = ", but primaries in failsafe mode may continue" if any_failsafe else ""
         effect = f": no slot can be granted and leases expire{exception}"
-        yield ClusterCode.NO_MAJORITY("no majority of nodes answers", effect)
+        remedy = "; start the missing nodes, or repair the network between them"
+        yield ClusterCode.NO_MAJORITY("no majority of nodes answers", effect + remedy)
     disks = {report.node: disk_warnings(report) for report in reports}
     for node in nodes:
         for warning in _node_warnings(node, disks.get(node.name, ())):
@@ -312,14 +317,17 @@ def _node_warnings(node: types_pb2.Node, of_disk: Iterable[StatusWarning]) -> Wa
         yield ClusterCode.NODE_FIRST_START(f"{who} is waiting for {names} to connect (first start)")
     if node.role == "unreachable":
         silence_ms = duration_from_proto(node.silent_for)
+        remedy = "; check that it runs and can be reached"
         if cause := node.unreachable_cause:
             summary = f"{who} takes no part ({cause})"
             yield ClusterCode.NODE_UNREACHABLE(summary, message=node.unreachable_detail)
         elif 0 < silence_ms < 1000:
-            yield ClusterCode.NODE_UNREACHABLE(f"the connection to {who} has just been lost")
+            yield ClusterCode.NODE_UNREACHABLE(
+                f"the connection to {who} has just been lost", remedy
+            )
         else:
             since = f"for {silence_ms // 1000} s" if silence_ms else "yet"
-            yield ClusterCode.NODE_UNREACHABLE(f"{who} has not reported {since}")
+            yield ClusterCode.NODE_UNREACHABLE(f"{who} has not reported {since}", remedy)
         return
     if node.role == "abstaining":
         yield ClusterCode.NODE_ABSTAINING(
@@ -328,7 +336,9 @@ def _node_warnings(node: types_pb2.Node, of_disk: Iterable[StatusWarning]) -> Wa
             "form no majority, run `coordctl backup save --stale` and restore that backup",
         )
     if node.lag > LAG_MAX:
-        why = ": it was added, and votes once it has caught up" * (node.role == "learner")
+        why = "; if that lasts, check its disk, CPU and network"
+        if node.role == "learner":
+            why = ": it was added, and votes once it has caught up"
         yield ClusterCode.NODE_BEHIND(f"{who} is {node.lag} entries behind", why)
     yield from of_disk
     if (stall_ms := duration_from_proto(node.worst_stall)) > STALL_MS:

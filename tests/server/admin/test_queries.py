@@ -26,7 +26,7 @@ async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
         ]
         assert status.groups[0].slots[0].owner == "gateway-1"
         assert list(status.warnings) == [
-            "node n3 has not reported for 60 s",
+            "node n3 has not reported for 60 s; check that it runs and can be reached",
             "payments: no standby is eligible: if the primary fails, no member takes over; "
             "start another member, or see: coordctl explain payments",
         ]
@@ -62,7 +62,7 @@ async def test_a_node_whose_process_ended_is_unreachable_at_once(serving: Any) -
         env.node.disconnected.add("n2")
         status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert [n.role for n in status.nodes] == ["leader", "unreachable", "follower"]
-        assert "the connection to node n2 has just been lost" in status.warnings
+        assert "the connection to node n2 has just been lost; check" in str(status.warnings)
 
 
 async def test_a_follower_forwards_reads_to_the_leader(serving: Any, one_node: Any) -> None:

@@ -49,7 +49,10 @@ def test_a_group_in_one_zone_has_a_warning(node: Any) -> None:
     node.create("g")
     join(node, "a", zone="z1")
     join(node, "b", zone="z1")
-    assert warnings(node) == ["all eligible members are in zone z1: its loss takes the group down"]
+    assert warnings(node) == [
+        "all eligible members are in zone z1: its loss takes the group down; "
+        "add a member in another zone"
+    ]
 
 
 def test_a_member_without_an_address_has_a_warning_if_the_group_has_a_router(node):
@@ -100,7 +103,8 @@ def test_a_paused_group_has_a_warning(node: Any) -> None:
     join(node, "b")
     node.apply(SetPause(request_id="", group=GroupName("g"), paused=True, reason="disk swap"))
     assert warnings(node) == [
-        "paused (disk swap): no automatic transition, until an operator resumes it"
+        "paused (disk swap): no automatic transition, until an operator resumes it; "
+        "to end the pause, run: coordctl resume g"
     ]
 
 
@@ -112,8 +116,9 @@ def test_flapping_and_a_missed_objective_have_warnings(node: Any) -> None:
     node.pass_ms(600)
     join(node, "c")
     assert warnings(node) == [
-        "1 failover in 600 s, the group's limit: the next one waits for an operator",
-        "the last failover took 1100 ms, above the objective of 1000 ms",
+        "1 failover in 600 s, the group's limit: the next one waits for an operator; "
+        "see: coordctl history g",
+        "the last failover took 1100 ms, above the objective of 1000 ms; see: coordctl history g",
     ]
 
 
@@ -151,8 +156,9 @@ def test_node_problems_have_warnings() -> None:
     behind.worst_stall.FromMilliseconds(4000)
     assert of_cluster([healthy], quorum=True) == []
     assert of_cluster([healthy, behind], [disk], quorum=False) == [
-        "no majority of nodes answers: no slot can be granted and leases expire",
-        "node n2 is 5000 entries behind",
+        "no majority of nodes answers: no slot can be granted and leases expire; "
+        "start the missing nodes, or repair the network between them",
+        "node n2 is 5000 entries behind; if that lasts, check its disk, CPU and network",
         "node n2 has 100 MiB of disk left; free some space before it reaches 64 MiB",
         "node n2 stalled recently, for up to 4000 ms; is its machine overloaded or paused, "
         "or its disk slow?",
@@ -164,8 +170,8 @@ def test_a_silent_node_is_distinguished_from_one_that_never_reported() -> None:
     silent, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
     silent.silent_for.FromMilliseconds(7000)
     assert of_cluster([silent, new, types_pb2.Node()], quorum=True) == [
-        "node n1 has not reported for 7 s",
-        "node n2 has not reported yet",
+        "node n1 has not reported for 7 s; check that it runs and can be reached",
+        "node n2 has not reported yet; check that it runs and can be reached",
     ]
 
 
