@@ -13,6 +13,8 @@ OUTAGES = frozenset(
 one because an agent releases the slot when its program crashes or cannot be promoted."""
 OUTAGE_NAMES = tuple(sorted(cause.name.lower() for cause in OUTAGES))
 """The same as the API and the metrics name them."""
+IN_DRILL = "in a drill"
+"""In the evidence of a failover that a drill has caused."""
 
 
 def has_successor(transition: Transition) -> bool:
@@ -22,6 +24,14 @@ def has_successor(transition: Transition) -> bool:
 
 def is_failover(transition: Transition) -> bool:
     return transition.cause in OUTAGES and has_successor(transition)
+
+
+def is_failure(transition: Transition) -> bool:
+    """Whether an owner lost a slot, with or without a successor, and no operator intended that."""
+    is_drill = bool(transition.actor) and IN_DRILL in transition.evidence
+    if is_drill or transition.cause in (Cause.MANUAL, Cause.ASSERTED):
+        return False
+    return transition.cause in OUTAGES and any(move.old for move in transition.moves)
 
 
 def last_failover(history: Sequence[Transition]) -> Transition | None:

@@ -32,7 +32,7 @@ from coord.core.ids import GroupName
 from coord.core.planning.failsafe_status import is_waiting
 from coord.core.replication import Replication, SyncMode
 from coord.core.serving import SuccessorState, successor_state
-from coord.core.slo import OUTAGES, has_successor, last_failover
+from coord.core.slo import OUTAGES, has_successor, is_failure, last_failover
 from coord.core.state import Cause, Group, State, Transition
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
@@ -152,6 +152,11 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     ),
     "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
     "coord_vacancies_total": ("Times that a primary failed and no member took over.", ("group",)),
+    "coord_primary_failures_total": (
+        "Times that a primary failed, whether or not a member took over. Drills and "
+        "`coordctl failover` do not count.",
+        ("group",),
+    ),
     # Groups in failsafe mode.
     "coord_failsafe_ready": (
         "1 if the primary would continue during an outage of the nodes, else 0. Only for groups in "
@@ -271,6 +276,7 @@ class Metrics:
         self._timed: dict[GroupName, int] = {}
         """The index of the last of those that was observed without such a report."""
         self._vacancies: Counter[GroupName] = Counter()
+        self._failures: Counter[GroupName] = Counter()
         self._stale_terms = 0
         self._counted_after: int | None = None
         """The log index up to which transitions are old. None until the node has had a quorum."""
@@ -359,6 +365,7 @@ class Metrics:
                     yield from list(_sample_group(self._coordinator, group, described.get(name)))
                 # From the start: increase() misses the first event unless it has seen a zero.
                 yield "coord_vacancies_total", (name,), self._vacancies[name]
+                yield "coord_primary_failures_total", (name,), self._failures[name]
                 for cause in sorted(OUTAGES):
                     yield self._transition_sample(name, cause)
         for name, cause in list(self._transitions):
@@ -392,6 +399,7 @@ class Metrics:
                     self._observe_untimed(group.name)
                     if successor_state(transition) == SuccessorState.SERVED and not group.lock:
                         self._untimed[group.name] = transition
+                    self._failures[group.name] += is_failure(transition) and not group.lock
                     if has_successor(transition):
                         self._transitions[transition.group, transition.cause] += 1
                     elif transition.cause in OUTAGES and not group.lock:

@@ -80,6 +80,18 @@ groups:
           summary: "coord node {{ $labels.node }} answers, but is refused or refuses the others"
           description: "For the cause and the remedy, run: coordctl node list"
 
+      - alert: CoordUnknownChange
+        # After a rollback, a receipt can arrive before the first scrape, which increase() would miss.
+        expr: >-
+          max by (job) (
+            increase(coord_unknown_changes_total[15m]) > 0
+            or (coord_unknown_changes_total > 0 and on (job, instance) time() - process_start_time_seconds < 900)
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "A client has seen changes that the coord nodes lack"
+          description: "It has used a test copy, or all nodes were rolled back and terms may repeat. For the client and the remedy, run: coordctl status"
+
       - alert: CoordStandbyUnfit
         expr: max by (job, group) (coord_standbys_unfit and on (job, instance) coord_quorum == 1) > 0
         for: 5m
@@ -129,12 +141,8 @@ groups:
           description: "For the time of each phase, run: coordctl history {{ $labels.group }}"
 
       - alert: CoordFlapping
-        # Every node counts every failover: add up the causes on each node, but not the nodes.
-        expr: >-
-          max by (job, group) (sum without (cause) (
-            increase(coord_transitions_total{cause=~"asserted|expired|manual|released|unhealthy|witnessed"}[15m])
-          )) > 2.5
-          or max by (job, group) (increase(coord_vacancies_total[15m])) > 2.5
+        # Every node counts every failure.
+        expr: max by (job, group) (increase(coord_primary_failures_total[15m])) > 2.5
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.group }} fails over repeatedly"

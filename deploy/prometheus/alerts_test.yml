@@ -175,16 +175,30 @@ tests:
               summary: A standby of orders has failed or does not replicate
               description: "It gets no clients. For the cause, run: coordctl explain orders"
 
-  - name: failovers add up over their causes, but not over the nodes or a restart
+  - name: a receipt for an unknown change arrives before the first scrape, and another later
     interval: 1m
     input_series:
-      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="witnessed"}', values: "0x20 1x20"}
-      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="unhealthy"}', values: "0x22 1x18"}
-      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="asserted"}', values: "0x24 1x16"}
-      - {series: 'coord_transitions_total{job="coord", instance="n1", group="orders", cause="expired"}', values: "0x20 2x20"}
-      - {series: 'coord_transitions_total{job="coord", instance="n2", group="orders", cause="expired"}', values: "0x20 2x2 0x17"}
-      - {series: 'coord_transitions_total{job="coord", instance="n1", group="orders", cause="switchover"}', values: "0+1x40"}
-      - {series: 'coord_vacancies_total{job="coord", instance="n1", group="alone"}', values: "0x20 3x20"}
+      - {series: 'coord_unknown_changes_total{job="coord", instance="n1"}', values: "1x30 2x10"}
+      - {series: 'process_start_time_seconds{job="coord", instance="n1"}', values: "0x41"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CoordUnknownChange
+        exp_alerts: &unknown_change
+          - exp_labels: {severity: warning, job: coord}
+            exp_annotations:
+              summary: A client has seen changes that the coord nodes lack
+              description: "It has used a test copy, or all nodes were rolled back and terms may repeat. For the client and the remedy, run: coordctl status"
+      - {eval_time: 25m, alertname: CoordUnknownChange}
+      - {eval_time: 35m, alertname: CoordUnknownChange, exp_alerts: *unknown_change}
+
+  - name: failures do not add up over the nodes or a restart, and an operator's failovers are none
+    interval: 1m
+    input_series:
+      - {series: 'coord_primary_failures_total{job="coord", instance="n1", group="payments"}', values: "0x20 1 1 2 2 3x16"}
+      - {series: 'coord_primary_failures_total{job="coord", instance="n1", group="orders"}', values: "0x20 2x20"}
+      - {series: 'coord_primary_failures_total{job="coord", instance="n2", group="orders"}', values: "0x20 2x2 0x17"}
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="orders", cause="manual"}', values: "0+1x40"}
+      - {series: 'coord_primary_failures_total{job="coord", instance="n1", group="alone"}', values: "0x20 3x20"}
     alert_rule_test:
       - {eval_time: 19m, alertname: CoordFlapping}
       - eval_time: 27m

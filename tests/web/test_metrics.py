@@ -199,3 +199,24 @@ async def test_a_starting_owner_is_excused_only_just_after_a_planned_move(
         at_ms = port.node.cluster_clock.now_ms() - age_ms
         port.node.state.history["payments"] = (replace(failover(cause), starting=1, at_ms=at_ms),)
         assert (await scrape(port))["coord_slots_without_primary", "payments"] == count
+
+
+@pytest.mark.parametrize(
+    ("transition", "count"),
+    [
+        (failover(), 1),
+        (failover(Cause.RELEASED, to=""), 1),
+        (replace(failover(), actor="ann", evidence="the owner failed during this move"), 1),
+        (replace(failover(), moves=(Move(new=MemberId("b")),)), 0),  # Its vacancy was counted.
+        (replace(failover(), actor="ann", evidence="no heartbeat; in a drill"), 0),
+        (failover(Cause.MANUAL), 0),
+        (failover(Cause.ASSERTED), 0),
+        (failover(Cause.SWITCHOVER), 0),
+    ],
+)
+async def test_what_an_operator_did_is_no_failure(serving, transition, count):
+    async with serving() as port:
+        port.node.add_group("payments", "a", "b", owner="a")
+        port.node.emit()
+        port.node.emit(Moved(transition))
+        assert (await scrape(port))["coord_primary_failures_total", "payments"] == count
