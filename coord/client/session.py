@@ -280,6 +280,8 @@ class LeaseTracker:
         self.is_lock = False
         """The nodes treat the session as one use of a lock, which serves from its grant."""
         self._ran_out_at: MemberMs | None = None
+        self._unrenewed: dict[int, tuple[int, MemberMs]] = {}
+        """By slot: the last term that was lost for lack of a renewal, and its lease's end."""
         self._promote_at: MemberMs | None = None
         self._drift_ppm = 0
         self._deadline: MemberMs | None = None
@@ -463,6 +465,12 @@ class LeaseTracker:
         """The end of a lease with which terms were lost since the last call. For diagnosis."""
         ended_ms, self._ran_out_at = self._ran_out_at, None
         return ended_ms
+
+    def unrenewed_ms(self, now: MemberMs, slot: int, term: int) -> int:
+        """For `Released.unrenewed_for`. 0 if the term was given up for another reason."""
+        lost, until_ms = self._unrenewed.get(slot, (0, now))
+        length_ms = holder_deadline_ms(0, self.lease_ms, self._drift_ppm)
+        return now - until_ms + length_ms if lost == term else 0
 
     def set_overloaded(self, overloaded: bool, reserve_ms: int | None = None) -> None:
         """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
@@ -879,8 +887,15 @@ class LeaseTracker:
     ) -> list[Action]:
         """Revokes the terms (rule 4) before the work is asked to stop."""
         actions: list[Action] = []
+        left_ms = self.authority.until_ms - now
+        # Margins are at most half of the lease, and there can be one for each slot.
+        is_late = left_ms <= 0 or (
+            left_ms <= self.lease_ms // 2 and left_ms <= self.failsafe.stop_margin_ms()
+        )
         for slot in slots:
             term = self._terms.pop(slot)
+            if is_late:
+                self._unrenewed[slot] = (term, self.authority.until_ms)
             self._given_up[slot] = term
             self._starting.pop(slot, None)
             self._unconfirmed.pop(slot, None)

@@ -75,6 +75,9 @@ class Taken:
     slot: SlotIndex
     term: Term
     delay_ms: int
+    outage_ms: int = field_since(levels.DOWNTIME_LEVEL, 0)
+    """Further time since the grant, in which the nodes were down or stalled. -1: unknown. It counts
+    only for the history, and not towards `Group.slowest_start_ms`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,6 +136,8 @@ class Release:
     handle: Handle
     slot: SlotIndex
     term: Term
+    unrenewed_ms: int = field_since(levels.DOWNTIME_LEVEL, 0)
+    """See `Released.unrenewed_for` in the API. Only the leader reads it, for the history."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

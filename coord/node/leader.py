@@ -13,6 +13,7 @@ from enum import IntEnum
 from math import inf
 
 from coord.api.v1 import types_pb2
+from coord.core.cluster_time import TOLERANCE_MS
 from coord.core.commands import (
     Barrier,
     CheckReceipt,
@@ -420,9 +421,12 @@ class Leader:
         since_ms = self._granted_ms.pop((session.group, index, term), None)
         slots = state.groups[session.group].slots
         slot = slots[index] if 0 <= index < len(slots) else Slot()
+        outage_ms = 0
         if slot.starting and (slot.owner, slot.term) == (session.handle, term):
             if since_ms is None:
                 since_ms = now_ms - self.view(state).age_ms(slot.granted_at_ms)
+            if state.feature_level >= DOWNTIME_LEVEL:
+                outage_ms = self._outage_ms(slot, measured_ms=now_ms - since_ms)
             self._serving.on_taken(session)
             if is_urgent(state, session):
                 self._batch.urgency.set()
@@ -434,8 +438,21 @@ class Leader:
                 self._batch.since_ms = now_ms
             delay_ms = max(1, now_ms - since_ms)
             self._batch.taken.append(
-                Taken(handle=session.handle, slot=index, term=term, delay_ms=delay_ms)
+                Taken(
+                    handle=session.handle,
+                    slot=index,
+                    term=term,
+                    delay_ms=delay_ms,
+                    outage_ms=outage_ms,
+                )
             )
+
+    def _outage_ms(self, slot: Slot, measured_ms: int) -> int:
+        """For `Taken.outage_ms`."""
+        age_ms = self._clock.timeline.apparent_age_ms(slot.granted_at_ms, self._clock.now_ms())
+        if age_ms is None or not slot.granted_at_ms:
+            return -1
+        return age_ms - measured_ms if age_ms > measured_ms + TOLERANCE_MS else 0
 
     def handle_held(self, peer: NodeName, held: peer_pb2.Held, state: State, now_ms: int) -> None:
         """Handles a peer's reply to `AskHeld`: the heartbeats that it had buffered."""

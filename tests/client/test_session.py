@@ -45,6 +45,20 @@ def test_the_lease_runs_from_when_the_heartbeat_was_sent() -> None:
     assert not tracker.is_primary(0, 1000 + 2970)
 
 
+def test_only_a_term_that_lacked_a_renewal_is_released_as_such() -> None:
+    for at_ms, margin_ms, expected_ms in [
+        (2969, 0, 0),
+        (2970, 0, 4000),
+        (2219, 750, 0),
+        (2220, 750, 4000),
+    ]:
+        tracker = primary(0)
+        tracker.add_stop_margin(lambda margin_ms=margin_ms: margin_ms)
+        (lost,) = only(Demote, tracker.step_down(at_ms, 0))
+        assert tracker.unrenewed_ms(4000, 0, lost.term) == expected_ms
+        assert tracker.unrenewed_ms(4000, 0, lost.term + 1) == 0
+
+
 def test_an_older_heartbeats_late_ack_shortens_nothing() -> None:
     tracker = primary(0)
     first, second = sequence(tracker.tick(1000)), sequence(tracker.tick(2000))

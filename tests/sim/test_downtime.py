@@ -35,6 +35,10 @@ def run(script, members=2, snapshots=False, clocks_agree=True):
     for command in f"2, {script}, 8".format(**names).split(", "):
         if command == "restore":
             command = "lose all nodes, and restore the backup"
+        if command == "lose the acknowledgements":
+            for node in sim.nodes:
+                sim.network.block(node.name, scenario.process("primary").host)
+            continue
         if not command.isdigit():
             scenario.do(command)
             continue
@@ -71,6 +75,13 @@ def test_an_outage_of_the_nodes_is_recorded_whole(script, members):
     assert "released" not in history[0].evidence
 
 
+def test_a_lease_whose_acknowledgements_were_lost_has_expired():
+    (last,), true_ms, counted = run("lose the acknowledgements")
+    assert (last.cause, last.partial, counted) == (Cause.EXPIRED, False, 0)
+    assert last.delay_ms == pytest.approx(true_ms + LEASE_MS, abs=2 * STEP_MS)
+    assert last.evidence == "the lease was not renewed in time"
+
+
 def test_a_release_after_an_outage_does_not_use_up_max_failovers():
     history, _, counted = run(f"{DOWN}, 5, {UP}")
     (move,) = history[-1].moves
@@ -100,6 +111,15 @@ def test_cause_and_duration_are_the_real_ones(script, cause, blames_nodes):
     assert (last.cause, last.partial) == (cause, False)
     assert true_ms - 2 * STEP_MS <= last.delay_ms <= true_ms + LEASE_MS // 2
     assert (NODES in history[0].evidence) == blames_nodes
+
+
+@pytest.mark.parametrize("clocks_agree", [True, False])
+def test_a_long_outage_between_a_grant_and_its_start_is_counted(clocks_agree):
+    grant = "kill the primary, freeze {other}, fail over to {other} now, wait 0.1 s"
+    script = f"{grant}, {DOWN}, 70, {UP}, 1, thaw {{other}}"
+    (last,), true_ms, _ = run(script, clocks_agree=clocks_agree)
+    assert last.partial != clocks_agree
+    assert true_ms * clocks_agree <= last.delay_ms <= true_ms + LEASE_MS
 
 
 def test_a_later_move_does_not_include_the_outage():

@@ -319,14 +319,16 @@ class Handover(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., term: _Optional[int] = ..., leaving: bool = ..., prepared: bool = ...) -> None: ...
 
 class Released(_message.Message):
-    __slots__ = ("session_id", "slot_terms", "stepping_down")
+    __slots__ = ("session_id", "slot_terms", "stepping_down", "unrenewed_for")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SLOT_TERMS_FIELD_NUMBER: _ClassVar[int]
     STEPPING_DOWN_FIELD_NUMBER: _ClassVar[int]
+    UNRENEWED_FOR_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     slot_terms: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     stepping_down: bool
-    def __init__(self, session_id: _Optional[bytes] = ..., slot_terms: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., stepping_down: bool = ...) -> None: ...
+    unrenewed_for: _duration_pb2.Duration
+    def __init__(self, session_id: _Optional[bytes] = ..., slot_terms: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., stepping_down: bool = ..., unrenewed_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Close(_message.Message):
     __slots__ = ("session_id",)

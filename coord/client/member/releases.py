@@ -1,11 +1,12 @@
 """Tells the coordinator what a member has given up: single slots, or its whole session."""
 
 import asyncio
+from functools import partial
 from itertools import groupby
 
 from coord.api.v1 import member_pb2
 from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.session import SendClose, SendReleased
+from coord.client.session import LeaseTracker, SendClose, SendReleased
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.interfaces import Clock, MemberMs
 
@@ -27,7 +28,10 @@ class ReleaseSender:
     """Sends Released in batches, because one message per slot would overload the node. Keeps Close
     until it is confirmed."""
 
-    def __init__(self, streams: HedgedStreams, clock: Clock, changes: ChangeSignal) -> None:
+    def __init__(
+        self, streams: HedgedStreams, clock: Clock, changes: ChangeSignal, tracker: LeaseTracker
+    ) -> None:
+        self._tracker = tracker
         self._streams = streams
         self._clock = clock
         self._changes = changes
@@ -51,8 +55,9 @@ class ReleaseSender:
     def _send_batch(self) -> None:
         self._timer, self._sent_ms = None, self._clock.member_ms()
         released, self.queued = self.queued, []
-        for (session, stepping_down), batch in groupby(
-            released, lambda one: (one.session, one.stepping_down)
+        unrenewed_ms = partial(self._tracker.unrenewed_ms, self._sent_ms)
+        for (session, stepping_down, age_ms), batch in groupby(
+            released, lambda one: (one.session, one.stepping_down, unrenewed_ms(one.slot, one.term))
         ):
             terms = [member_pb2.SlotTerm(slot=one.slot, term=one.term) for one in batch]
             for start in range(0, len(terms), RELEASED_MAX):
@@ -61,6 +66,8 @@ class ReleaseSender:
                     slot_terms=terms[start : start + RELEASED_MAX],
                     stepping_down=stepping_down,
                 )
+                if age_ms:
+                    message.unrenewed_for.FromMilliseconds(age_ms)
                 self._streams.send(member_pb2.SessionRequest(released=message))
 
     def close_session(self, action: SendClose) -> None:

@@ -149,7 +149,7 @@ class SessionRunner:
             leaving=lambda: self.leaving,
         )
         self.slots = SlotCount(open_request.group, pool, self.changes)
-        self._releases = ReleaseSender(self._streams, pool.clock, self.changes)
+        self._releases = ReleaseSender(self._streams, pool.clock, self.changes, self.tracker)
         withdrawal = Withdrawal(tracker, pool, self.changes, lambda: self._streams.endpoint)
         self.handover = Handover(tracker, pool.clock, self.changes, self._streams.send, withdrawal)
         self._failsafe = FailsafeRunner(

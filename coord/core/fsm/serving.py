@@ -77,9 +77,10 @@ def _begin_to_serve(state: State, name: GroupName, entries: dict[int, Taken]) ->
     group = state.groups[name]
     slots = list(group.slots)
     ends: dict[LogIndex, list[tuple[WallMs, int]]] = defaultdict(list)
+    unknown = {slots[index].starting for index, taken in entries.items() if taken.outage_ms < 0}
     for index, taken in entries.items():
         slot = slots[index]
-        ends[slot.starting].append((slot.granted_at_ms, taken.delay_ms))
+        ends[slot.starting].append((slot.granted_at_ms, taken.delay_ms + max(0, taken.outage_ms)))
         slots[index] = replace(slot, starting=LogIndex(0))
         if (member := state.members[name][slot.last_member]).passed_over_ms:
             served = replace(member, passed_over_ms=0, passed_over_at_ms=WallMs(0))
@@ -90,7 +91,7 @@ def _begin_to_serve(state: State, name: GroupName, entries: dict[int, Taken]) ->
     state.groups[name] = replace(group, slots=tuple(slots), slowest_start_ms=slowest_ms)
     events: list[Event] = [ServingChanged(name)]
     for granted, starts in ends.items():
-        transition = _end_starts(state, name, granted, starts)
+        transition = _end_starts(state, name, granted, starts, partial=granted in unknown)
         if transition is not None and transition.acknowledged_ms:
             events.append(TakenOver(transition))
     return events
@@ -138,6 +139,7 @@ def _end_starts(
     starts: Sequence[tuple[WallMs, int]],
     *,
     unserved: bool = False,
+    partial: bool = False,
 ) -> Transition | None:
     """Some slots of the transition at `index` are no longer starting. `starts` has the time of each
     one's latest grant, and how long it was starting from then on."""
@@ -145,7 +147,7 @@ def _end_starts(
     if old is None:
         return None
     delay_ms = max(1, *(max(0, at_ms - old.at_ms) + lasted_ms for at_ms, lasted_ms in starts))
-    new = replace(old, starting=old.starting - len(starts))
+    new = replace(old, starting=old.starting - len(starts), partial=old.partial or partial)
     if unserved:
         new = replace(new, unserved_ms=max(new.unserved_ms, delay_ms))
     elif not new.starting and not new.unserved_ms:

@@ -15,7 +15,7 @@ from coord.core.planning.assignment import FAILOVERS
 from coord.core.planning.view import View
 from coord.core.renewal_times import UNKNOWN, RenewalTimes, shortest_gap_ms
 from coord.core.schedule import ScheduledAction
-from coord.core.slo import OUTAGES
+from coord.core.slo import IN_DRILL, OUTAGES
 from coord.core.state import DRILL, DRILL_STARTED, Cause, Group, Session, Slot
 
 NOT_RENEWED = "the lease was not renewed in time"
@@ -28,8 +28,11 @@ class _Silence(NamedTuple):
     cost_lease: bool
 
 
-def of_loss(view: View, group: Group, slot: Slot, ending: Cause, reason: Reasoning) -> Reasoning:
-    """For an owned slot. `ending` is how its term ends, whether or not that was requested."""
+def of_loss(
+    view: View, group: Group, slot: Slot, ending: Cause, reason: Reasoning, unrenewed_ms: int = 0
+) -> Reasoning:
+    """For an owned slot. `ending` is how its term ends, whether or not that was requested.
+    `unrenewed_ms` is from the owner's release: only it knows of lost acknowledgements."""
     owner = view.state.sessions[slot.owner]
     if view.state.feature_level < DOWNTIME_LEVEL or view.renewals is None or owner.lock:
         return reason
@@ -39,6 +42,10 @@ def of_loss(view: View, group: Group, slot: Slot, ending: Cause, reason: Reasoni
         detect_ms = max(0, reason.detect_ms - earlier_ms)
         reason = replace(reason, detect_ms=detect_ms, decide_ms=reason.decide_ms + earlier_ms)
     since_ms, cost_lease = _find_silence(view, view.renewals, group, slot, ending)
+    if unrenewed_ms:
+        cost_lease = True
+        if since_ms is not None:
+            since_ms = max(since_ms, min(unrenewed_ms, view.age_ms(slot.granted_at_ms)))
     if group.deleting or view.state.members[group.name][owner.member].removing:
         reason = _with_cause(reason, Cause.REMOVED)
     elif owner.refused:
@@ -50,7 +57,7 @@ def of_loss(view: View, group: Group, slot: Slot, ending: Cause, reason: Reasoni
         rest = reason.evidence.removeprefix("the owner released the slot").lstrip(":; ")
         reason = _with_note(replace(reason, evidence=NOT_RENEWED), rest)
     if ending in OUTAGES and not slot.release and (actor := _drilled_by(view, slot, owner)):
-        reason = _with_note(replace(reason, actor=reason.actor or actor), "in a drill")
+        reason = _with_note(replace(reason, actor=reason.actor or actor), IN_DRILL)
     if since_ms is None:
         return _as_unknown(reason, "the nodes cannot tell how long they were down")
     if since_ms <= owner.ttl_ms // 2 and ending != Cause.ASSERTED:

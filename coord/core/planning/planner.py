@@ -397,6 +397,7 @@ class Planner:
             for index, slot in enumerate(state.groups[name].slots):
                 if slot.owner in ended:
                     free.setdefault(name, {})[SlotIndex(index)] = ended[slot.owner]
+        unrenewed_ms: dict[tuple[GroupName, SlotIndex], int] = {}
         for release in command.releases:
             session = state.sessions.get(release.handle)
             slots = state.groups[session.group].slots if session else ()
@@ -405,6 +406,7 @@ class Planner:
             slot = slots[release.slot]
             if (slot.owner, slot.term) == (release.handle, release.term):
                 free.setdefault(session.group, {})[release.slot] = Cause.RELEASED
+                unrenewed_ms[session.group, release.slot] = release.unrenewed_ms
         grants, reasons = list(command.grants), list(command.reasons)
         for name, causes in free.items():
             group = state.groups[name]
@@ -434,7 +436,8 @@ class Planner:
                 actor=released.actor if released else "",
                 verdicts=choice.verdicts[:VERDICTS_RECORDED],
             )
-            reasons.append(downtime.of_loss(view, group, group.slots[first], causes[first], seen))
+            lost, age_ms = group.slots[first], unrenewed_ms.get((name, first), 0)
+            reasons.append(downtime.of_loss(view, group, lost, causes[first], seen, age_ms))
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
 
     def _choose(

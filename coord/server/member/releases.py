@@ -8,11 +8,21 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
+from coord.api.v1 import member_pb2
 from coord.core.commands import Release, Transfer
+from coord.core.levels import DOWNTIME_LEVEL
+from coord.core.state import State
+from coord.wire.api import NUMBER_MAX, duration_from_proto
 
 BATCH_MAX: Final = 32
 """A batch takes no further releases once it has this many. With the leader's grants and reasons,
 its entry is then still small enough to be sent at once (`engine.raft.sending`)."""
+
+
+def decode_unrenewed(state: State, request: member_pb2.Released) -> int:
+    """For `Release.unrenewed_ms`. A wrong value must not keep the slot from being released."""
+    age_ms = duration_from_proto(request.unrenewed_for)
+    return age_ms if 0 < age_ms <= NUMBER_MAX and state.feature_level >= DOWNTIME_LEVEL else 0
 
 
 class ReleaseBatcher:

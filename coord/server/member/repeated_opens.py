@@ -3,8 +3,12 @@
 A retry must get it, and a second process must not. The request id cannot tell them apart, because
 generators with a fixed seed give every process the same ids. If nothing else does either, the
 first to use its answer gets the session (see `coord.core.claims`).
+
+A lock's holder works without using its answer first. So only the copy that opened the session gets
+it, unless the request is from the SDK, whose copies are always retries.
 """
 
+import re
 from itertools import takewhile
 from operator import attrgetter
 
@@ -12,6 +16,7 @@ from coord.core.claims import is_alias, is_in_use
 from coord.core.commands import Open
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.levels import CLAIM_LEVEL
+from coord.core.locks import is_unmarked_use
 from coord.core.state import Opening, Outcome, Session, State
 from coord.errors import AlreadyExists, SessionLost
 
@@ -51,10 +56,21 @@ def _is_last_accepted(state: State, command: Open) -> bool:
     )
 
 
-def check_same_process(state: State, found: Session | Opening, opening: Opening) -> None:
+def is_sdk_lock(opening: Opening, request_id: str) -> bool:
+    """Whether the request has exactly the form that the SDK and `coordctl lock` give it. In every
+    release, their request ids are 128 bits from the operating system's random source."""
+    # Every release that sets `lock` also names its host clock.
+    has_form = is_unmarked_use(opening) and bool(opening.host_clock or not opening.lock)
+    return has_form and re.fullmatch("[0-9a-f]{32}", request_id) is not None
+
+
+def check_same_process(
+    state: State, found: Session | Opening, opening: Opening, *, from_sdk: bool
+) -> None:
     """Raises AlreadyExists if another process has asked for this session, or may be using it. A
     process that knows its session ignores the answer to a late copy of its request."""
     in_use = is_alias(found.id) or (isinstance(found, Session) and is_in_use(state, found))
+    in_use |= bool(found.lock) and found.id != opening.id and not from_sdk
     identities = {found.identity, opening.identity} - {""}
     if in_use or len(identities) > 1 or _description(found) != _description(opening):
         where = " ".join(filter(None, (found.address, found.incarnation))) or "an unnamed place"
@@ -62,7 +78,7 @@ def check_same_process(state: State, found: Session | Opening, opening: Opening)
             f"member '{opening.member}' of group '{opening.group}' is live elsewhere ({where}), "
             "and sent the same request id from there; give each process its own member id, and "
             "take request ids from the operating system's random source. If this is the retry of "
-            "a call that had a heartbeat too, open again when that lease has run out"
+            "a lock, or of a call that had a heartbeat too, open again when that lease has run out"
         )
 
 

@@ -52,10 +52,11 @@ from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.ownership import check_owner, owned_session, required_identity
-from coord.server.member.releases import ReleaseBatcher
+from coord.server.member.releases import ReleaseBatcher, decode_unrenewed
 from coord.server.member.repeated_opens import (
     check_same_process,
     id_for_copy,
+    is_sdk_lock,
     request_prefix,
     session_of_request,
 )
@@ -159,7 +160,8 @@ class SessionCommands:
             found = session_of_request(self._coordinator.state, command, outcome)
         check_owner(found)
         try:
-            check_same_process(self._coordinator.state, found, opening)
+            from_sdk = is_sdk_lock(opening, request_id)
+            check_same_process(self._coordinator.state, found, opening, from_sdk=from_sdk)
         except AlreadyExists as refusal:
             if request.withdrawn:
                 raise SessionLost("the request for a session was withdrawn") from None
@@ -253,8 +255,11 @@ class SessionCommands:
         )
         if any(term > NUMBER_MAX for _, term in pairs):
             raise InvalidArgument(f"slot_terms: a term is at most {NUMBER_MAX}", field="slot_terms")
+        age_ms = decode_unrenewed(self._coordinator.state, request)
         releases = [
-            Release(handle=session.handle, slot=SlotIndex(slot), term=Term(term))
+            Release(
+                handle=session.handle, slot=SlotIndex(slot), term=Term(term), unrenewed_ms=age_ms
+            )
             for slot, term in pairs
         ]
         await self._releases.commit(releases)

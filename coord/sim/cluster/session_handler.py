@@ -26,6 +26,7 @@ from coord.server.member import load
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.failsafe import report_from_proto, stop_report
 from coord.server.member.outbox import opened_to_proto
+from coord.server.member.releases import decode_unrenewed
 from coord.server.member.repeated_opens import (
     check_same_process,
     id_for_copy,
@@ -85,7 +86,12 @@ class SessionHandler(MemberStream):
                 self._open(request.open)
             case "released" if handle := handles.get(SessionId(request.released.session_id)):
                 releases = tuple(
-                    Release(handle=handle, slot=SlotIndex(one.slot), term=Term(one.term))
+                    Release(
+                        handle=handle,
+                        slot=SlotIndex(one.slot),
+                        term=Term(one.term),
+                        unrenewed_ms=decode_unrenewed(self._node.replica.state, request.released),
+                    )
                     for one in request.released.slot_terms
                 )
                 self._submit(Transfer(releases=releases))
@@ -200,7 +206,7 @@ class SessionHandler(MemberStream):
         state = self._node.replica.state
         try:
             session = session_of_request(state, command, outcome)
-            check_same_process(state, session, command.opening)
+            check_same_process(state, session, command.opening, from_sdk=True)
         except (AlreadyExists, SessionLost) as refusal:
             return refusal
         self._answered.setdefault(session.id, id_for_copy(state, session, command.opening))

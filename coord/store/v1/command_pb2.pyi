@@ -161,16 +161,18 @@ class Open(_message.Message):
     def __init__(self, request_id: _Optional[str] = ..., opening: _Optional[_Union[_record_pb2.Opening, _Mapping]] = ..., at_ms: _Optional[int] = ..., holds_ended: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Taken(_message.Message):
-    __slots__ = ("handle", "slot", "term", "delay_ms")
+    __slots__ = ("handle", "slot", "term", "delay_ms", "outage_ms")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    OUTAGE_MS_FIELD_NUMBER: _ClassVar[int]
     handle: int
     slot: int
     term: int
     delay_ms: int
-    def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
+    outage_ms: int
+    def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., delay_ms: _Optional[int] = ..., outage_ms: _Optional[int] = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("handle", "progress")
@@ -219,14 +221,16 @@ class Ending(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., cause: _Optional[int] = ..., renewed_index: _Optional[int] = ...) -> None: ...
 
 class Release(_message.Message):
-    __slots__ = ("handle", "slot", "term")
+    __slots__ = ("handle", "slot", "term", "unrenewed_ms")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
+    UNRENEWED_MS_FIELD_NUMBER: _ClassVar[int]
     handle: int
     slot: int
     term: int
-    def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
+    unrenewed_ms: int
+    def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., unrenewed_ms: _Optional[int] = ...) -> None: ...
 
 class Grant(_message.Message):
     __slots__ = ("group", "slot", "judged_term", "judged_owner", "to", "forced", "former_stopped")

@@ -11,9 +11,18 @@ from coord.core.commands import Claim, Ending, RaiseLevel, Refuse, Renew, Transf
 from coord.core.fsm.machine import apply
 from coord.core.levels import CLAIM_LEVEL
 from coord.core.state import Cause
-from coord.errors import PermissionDenied, SessionLost
+from coord.errors import AlreadyExists, PermissionDenied, SessionLost
 from tests.support.server.sessions import Node, called_by
 from tests.support.waiting import until
+
+SDK_LOCK = {
+    "member": "lock-host-7-0123abcd",
+    "request_id": "5e" * 16,
+    "incarnation": "host pid 7",
+    "capacity": 1,
+    "host_clock": "rtc",
+    "lock": pb.LOCK_MODE_NO_WAIT,
+}
 
 
 @pytest.fixture
@@ -32,7 +41,7 @@ def node():
 
 
 async def copies(node, count=2, **fields):
-    return [await node.open(request_id="r", **fields) for _ in range(count)]
+    return [await node.open(**{"request_id": "r"} | fields) for _ in range(count)]
 
 
 @pytest.mark.parametrize("winner", range(3))
@@ -133,12 +142,29 @@ async def test_an_alias_is_the_resume_token_of_its_session(node):
 
 
 @pytest.mark.parametrize(
-    ("level", "lock"), [(CLAIM_LEVEL, pb.LOCK_MODE_NO_WAIT), (CLAIM_LEVEL - 1, None)]
+    ("level", "fields"),
+    [
+        (CLAIM_LEVEL, SDK_LOCK),
+        (CLAIM_LEVEL, SDK_LOCK | {"lock": None, "host_clock": ""}),
+        (CLAIM_LEVEL - 1, {}),
+    ],
 )
-async def test_locks_and_older_clusters_have_no_aliases(level, lock):
+async def test_the_sdks_locks_and_older_clusters_have_no_aliases(level, fields):
     node = Node()
     node.apply(RaiseLevel(level=level))
-    first, second = await copies(node, lock=lock)
+    first, second = await copies(node, **fields)
     await node.commands.claim([first.id + bytes(16)], 700)
-    assert first == second == node.state.session_of("g", "a")
+    assert first == second == node.state.session_of("g", first.member)
     assert not any(isinstance(command, Claim) for command in node.submitted)
+
+
+@pytest.mark.parametrize("field", ["member", "request_id", "incarnation", "host_clock"])
+async def test_a_copy_from_another_client_neither_gets_nor_ends_a_lock(node, field):
+    request = SDK_LOCK | {field: "" if field == "host_clock" else "x"}
+    first, second = await asyncio.gather(
+        node.open(**request), node.open(**request), return_exceptions=True
+    )
+    assert isinstance(second, AlreadyExists)
+    with pytest.raises(SessionLost):
+        await node.open(**request, withdrawn=True)
+    assert node.state.owner_of("g") == first

@@ -9,6 +9,7 @@ import coord
 from coord.client.locks.connections import connections
 from coord.core.fsm import locks
 from coord.errors import TooMuch
+from coord.server.member.sessions import SessionCommands
 from tests.support.node.loops import running
 from tools.polling import eventually
 
@@ -51,3 +52,15 @@ async def test_the_limit_is_an_error_at_once_and_no_held_lock(lock, monkeypatch)
             pass
     async with lock("second", timeout_ms=0) as grant:
         assert grant.is_held()
+
+
+async def test_the_nodes_recognize_a_retry_by_the_sdk(lock, monkeypatch):
+    real = SessionCommands.open
+
+    async def lose_first_answer(*arguments):
+        await real(*arguments)
+        return await real(*arguments)
+
+    monkeypatch.setattr(SessionCommands, "open", lose_first_answer)
+    async with lock("job", timeout_ms=0) as grant:
+        assert grant.term == 1
