@@ -125,6 +125,7 @@ class DatabaseCode:
     WAL_KEPT = Code("The member keeps copies of WAL that is not archived yet.")
     PROXY_HEADERS_SUSPENDED = Code("MariaDB takes no PROXY headers: an account has no password.")
     BINARY_LOG_UNLIMITED = Code("The binary logs never expire, and no option asks for that.")
+    STATEMENT_REPLICATION = Code("`binlog_format` is not `ROW`, and `options` does not set it.")
     VOLUME_SPACE_LOW = Code("One of the database's volumes has less than 10 % and 10 GiB free.")
     DATA_SET_ASIDE = Code("The member keeps replaced data. The group's condition stays `ok`.")
 

@@ -73,11 +73,20 @@ class Examiner:
         running = {canonical(row["Variable_name"]): str(row["Value"] or "") for row in variables}
         logins = await self._logins.read(running)
         found = await self._examine(running, offsets, started)
-        warnings = (*found.warnings, *self._logins.warnings(), *self._check_expiry(running))
+        warnings = (*found.warnings, *self._logins.warnings(), *self._check_binlog(running))
         return replace(found, logins=logins, warnings=warnings)
 
-    def _check_expiry(self, running: Options) -> Iterator[StatusWarning]:
-        """Whoever has configured no expiry on purpose is taken to purge the logs."""
+    def _check_binlog(self, running: Options) -> Iterator[StatusWarning]:
+        """A value that was configured on purpose causes no warning."""
+        if (
+            running.get("binlog-format", "ROW") != "ROW"
+            and "binlog-format" not in self._next.explicit
+        ):
+            yield DatabaseCode.STATEMENT_REPLICATION(
+                "it replicates by statements",
+                ", which can stop a standby that restarts; compare the members' tables as the "
+                'upgrade notes say, and then add "binlog-format=ROW" to the options of all',
+            )
         limits = (*EXPIRY, "max-binlog-total-size")
         if not any(float(running.get(name) or 0) or name in self._next.given for name in limits):
             yield DatabaseCode.BINARY_LOG_UNLIMITED(

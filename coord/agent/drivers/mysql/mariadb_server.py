@@ -4,11 +4,11 @@ import os
 import pwd
 import re
 from pathlib import Path
-from typing import Final
+from typing import ClassVar, Final
 
 from coord.agent.drivers.mysql.configuration import write_private
 from coord.agent.drivers.mysql.layout import log_base
-from coord.agent.drivers.mysql.options import quoted
+from coord.agent.drivers.mysql.options import Options, quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
 from coord.agent.drivers.mysql.server import Server
 from coord.agent.drivers.mysql.settings import ServerSettings
@@ -25,6 +25,8 @@ class MariadbProvisioner(Provisioner):
         # From 11.4 on, a server without a certificate generates an RSA key, which is slow.
         *("--skip-ssl", "--loose-require-secure-transport=OFF"),
     )
+    # A replicated statement may need a temporary table that the standby has lost in a restart.
+    group_options: ClassVar[Options] = {"binlog-format": "ROW"}
 
     @staticmethod
     def initialize_command(

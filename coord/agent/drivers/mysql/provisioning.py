@@ -63,6 +63,8 @@ class Provisioner(ABC):
     """Methods raise Unavailable if another attempt may succeed, and StorageError otherwise."""
 
     temporary_options: ClassVar[tuple[str, ...]]
+    group_options: ClassVar[Options] = {}
+    """What a new group starts with. A clone takes its source's values instead."""
 
     def __init__(
         self,
@@ -97,7 +99,7 @@ class Provisioner(ABC):
 
     async def create(self, name: str) -> None:
         """Stage a new database. `DataDirectory.install` puts it in place."""
-        staging = await self._stage({})
+        staging = await self._stage(self.group_options)
         try:
             if self._settings.bootstrap_command:
                 await self._directory.run_bootstrap_command(self._processes, staging.data)
@@ -112,7 +114,8 @@ class Provisioner(ABC):
         await self._directory.seal()
 
     async def clone(self, source: str, name: str, reason: str, *, expendable: bool) -> None:
-        columns = ", ".join(f"@@{one.replace('-', '_')} AS `{one}`" for one in FROM_SOURCE)
+        names = (*FROM_SOURCE, *self.group_options)
+        columns = ", ".join(f"@@{one.replace('-', '_')} AS `{one}`" for one in names)
         (row,) = await self._query(source, f"SELECT {columns}")
         inherited = {option: str(value) for option, value in row.items()}
         (row,) = await self._query(
