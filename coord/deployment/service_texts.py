@@ -8,6 +8,7 @@ from base64 import b64encode
 from dataclasses import dataclass
 from typing import Final
 
+from coord.deployment.database_defaults import OPTIONS
 from coord.deployment.edits import toml
 from coord.deployment.layout import (
     READ_ROUTER_FILE,
@@ -151,9 +152,11 @@ def _database_table(service: NewService, addresses: dict[str, str]) -> list[str]
         if len(addresses) > 2
         else 'synchronous = "on"  # Commits wait for a standby while one is up.',
     ]
+    options = [*OPTIONS[service.database]]
     if service.database == "postgres":
         # Only the user postgres can write to Debian's directory for sockets.
-        lines.append(f'options = ["unix_socket_directories={paths.home}"]')
+        options.append(f"unix_socket_directories={paths.home}")
+    lines.append(f"options = {toml(options)}")
     if service.database == "mariadb" and service.routers:
         lines.append(f"routers = {toml([*addresses.values()])}  # They pass on callers' addresses.")
     return lines

@@ -3,7 +3,7 @@
 import os
 import re
 import shutil
-from functools import cache
+from functools import cache, partial
 
 import psycopg
 import pytest
@@ -11,6 +11,7 @@ import pytest
 from coord.cli.rollout import steps
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
+from coord.deployment.edits import all_or_nothing
 from tests.support.directories import coordctl, edit, released_directory, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 from tools import polling
@@ -116,6 +117,27 @@ def test_a_released_directory_catches_up(site):
         with pytest.raises(SQL_ERRORS, match=r"no encryption|certificate|insecure|Access denied"):
             site.sql("SELECT 1", **login)
     site.assert_replicates()
+
+
+def test_a_released_directory_takes_the_options_that_deploy_names(site):
+    site.deploy(released=True)
+    kind, sql = site.cluster.database, partial(site.sql, tls=False)
+    unchanged = "SELECT pg_postmaster_start_time()"
+    if kind != "postgres":
+        unchanged = "SELECT CONCAT(@@server_id, @@collation_database)"
+    before = sql(unchanged)
+    options = re.findall(r'add "(.*?)" to `options`', " ".join(site.output.split()))
+    for file in site.directory.glob("services/orders/hosts/*/agent.toml"):
+        with all_or_nothing() as edits, edits.document(file) as agent:
+            agent[kind].setdefault("options", []).extend(options)
+    assert "lacks an option" not in site.run("deploy")
+    if kind == "postgres":
+        wait_for(lambda: sql("SHOW log_line_prefix") == ["%m [%p] %q%u@%d "])
+    else:
+        wait_for(lambda: sql("SELECT @@log_bin_trust_function_creators") == [1])
+        sql("CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 2")
+        assert sql("SELECT @@character_set_server") == ["utf8mb4"]
+    assert sql(unchanged) == before
 
 
 def test_passwords_change_and_a_backup_is_restored(site):

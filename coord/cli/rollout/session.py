@@ -18,6 +18,7 @@ from coord.config import load
 from coord.config.diff import Action
 from coord.deployment import history, package, versions
 from coord.deployment.changes import HostChanges
+from coord.deployment.database_defaults import missing_options
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.git import exposed_secrets
 from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE
@@ -59,6 +60,7 @@ def deploy_hosts(
             f"{file} has a key or a password, and git does not ignore it; add it to .gitignore"
             for file in exposed_secrets(site.directory)
         ]
+        notes += missing_options(surveys)
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
             click.echo("measuring the hosts", err=True)
             hosts = [*map(site.connect, surveys)]
