@@ -43,7 +43,7 @@ from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
-from coord.core.replication import ReplicationState
+from coord.core.replication import COMMITS_WAIT, ReplicationState
 from coord.interfaces import Clock, MemberMs
 from coord.system import timeouts
 
@@ -194,10 +194,11 @@ class ManagedMember:
         active, primary = supervisor.active_grant, self._membership.primary()
         leader = active is not None and member.term(active.slot) == active.term
         problem = supervisor.problem or supervisor.tolerated or self._driver.problem
-        works = supervisor.serves(self._now()) and not (problem or self._not_serving())
+        works = leader and supervisor.serves(self._now()) and not problem
         return MemberCondition(
             leader=leader,
-            serving=leader and works,
+            serving=works and not self._not_serving(),
+            commits_wait=works and self._not_serving().startswith(COMMITS_WAIT),
             standby=active is None,
             running=supervisor.phase == Phase.READY and not supervisor.tolerated,
             connected=self._membership.connected(),

@@ -13,6 +13,9 @@ DETAIL_BYTES: Final = 1000
 
 UNCOMPARED = "its data has not been compared with the other members' yet"
 """A member's problem that rules out its promotion, but not reads during an outage."""
+COMMITS_WAIT: Final = "commits wait for a standby"
+"""If a primary's reason for not serving begins with this, it still answers reads. Released agents
+send these words, so they must not change."""
 
 
 class ReplicationState(IntEnum):

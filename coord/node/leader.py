@@ -81,6 +81,7 @@ from coord.node.serving import ServingReports
 from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
+from coord.wire.diagnostics import find_obstacle
 
 COLLECT_MS = 100
 """How long a new leader waits at most for the other nodes' heartbeats. A node that misses this
@@ -383,7 +384,10 @@ class Leader:
     def _succession(self, session: Handle) -> Succession:
         _, found = self._diagnostics.get(session, (0, types_pb2.Diagnostics()))
         return Succession(
-            found.resources, found.failover_quorum, found.examined or bool(found.settings)
+            found.resources,
+            found.failover_quorum,
+            found.examined or bool(found.settings),
+            find_obstacle(found),
         )
 
     def has_report(self, session: Handle) -> bool:

@@ -7,6 +7,7 @@ from typing import Final
 from coord.core.ids import Handle
 from coord.core.planning.ranking import FAILED, Candidate
 from coord.core.planning.router_reports import OWNERS, RouterReport
+from coord.core.replication import COMMITS_WAIT
 from coord.core.serving import SlotState, slot_state, why_no_standby
 from coord.core.state import Group
 from coord.node.interface import Coordinator
@@ -36,6 +37,13 @@ def owner_states(group: Group) -> dict[Handle, set[SlotState]]:
         if slot.owner:
             states.setdefault(slot.owner, set()).add(slot_state(slot))
     return states
+
+
+def _only_commits_wait(owner: Candidate) -> bool:
+    """The stored reason covers a change of leader, and the time until a recovery is recorded."""
+    report = owner.report
+    works = report.health != FAILED and (report.restart is None or report.restart.ready)
+    return works and (report.not_serving or owner.session.not_serving).startswith(COMMITS_WAIT)
 
 
 class TargetChoice:
@@ -77,7 +85,7 @@ class TargetChoice:
         if session.refused or reports.is_withdrawn(self._group, session.handle, self._now_ms):
             return _Rank.OUT
         if states := self._owners.get(session.handle):
-            rank = self._rank_owner(states)
+            rank = self._rank_owner(candidate, states)
         elif self._router.to == OWNERS or why_no_standby(
             self._view.state, self._group, session.member
         ):
@@ -89,9 +97,12 @@ class TargetChoice:
             return _Rank.UNPROVEN
         return rank
 
-    def _rank_owner(self, states: set[SlotState]) -> _Rank:
+    def _rank_owner(self, candidate: Candidate, states: set[SlotState]) -> _Rank:
         if SlotState.SERVING in states:
             return _Rank.WANTED if self._router.to == OWNERS else _Rank.FALLBACK
+        if self._router.to != OWNERS and _only_commits_wait(candidate):
+            release = self._group.slots[0].release
+            return _Rank.OUT if release and not release.preparing else _Rank.FALLBACK
         return _Rank.OUT if SlotState.DRAINING in states else _Rank.UNFIT
 
     def _rank_standby(self, candidate: Candidate) -> _Rank:

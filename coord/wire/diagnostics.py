@@ -7,7 +7,7 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.replication import shorten
-from coord.core.warnings import StatusWarning
+from coord.core.warnings import DatabaseCode, ReplicationCode, StatusWarning
 from coord.wire.warnings import add_warnings, warnings_of
 
 PENDING_MAX: Final = 32
@@ -21,6 +21,7 @@ TOTAL_BYTES: Final = 7000
 """A heartbeat with this much is still handled as a small message."""
 WOULD_NOT_START: Final = "the server would not start again"
 """Nodes of release 0.2.0 refuse a restart only if the warning begins with this."""
+OBSTACLES: Final = (ReplicationCode.AGENT_LOGIN_FAILS.name, DatabaseCode.WOULD_NOT_START.name)
 
 
 def bounded_warnings(
@@ -60,6 +61,11 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
         if kept.ByteSize() > TOTAL_BYTES:
             del kept.settings[_cut(name)]
     return kept
+
+
+def find_obstacle(diagnostics: types_pb2.Diagnostics) -> str:
+    """The warning that bars a planned move to this member; empty if there is none."""
+    return next((one.message for one in warnings_of(diagnostics) if one.code in OBSTACLES), "")
 
 
 def find_differences(members: Iterable[types_pb2.Member]) -> dict[str, dict[str, list[str]]]:

@@ -85,3 +85,16 @@ def test_reads_survive_a_rolling_restart(cluster):
         until_served_by(cluster.b, cluster.c)
         succeeds(cluster, "restart", GROUP)
         until_served_by(*set(cluster.hosts) - {cluster.primary()})
+
+
+@pytest.mark.matrix
+@pytest.mark.any_version
+def test_reads_go_to_a_primary_that_waits_for_a_standby(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.synchronous = "strict"
+    cluster.bootstrap(a, b)
+    b.stop()
+    wait_for(lambda: a.probe("primary") == 503)
+    with reading(cluster) as until_served_by:
+        until_served_by(a)
+        assert a.probe("primary") == 503

@@ -5,6 +5,8 @@ from dataclasses import replace
 import grpc
 import pytest
 
+from coord.agent.drivers.settings import AWAITED_STANDBY_MISSING, NO_SYNCHRONOUS_STANDBY
+from coord.agent.drivers.stalls import STANDBY_STALLED
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.commands import AskedRelease, AskRelease, SetDrain
 from coord.core.levels import SERVING_LEVEL
@@ -157,6 +159,22 @@ async def test_the_primary_stands_in_and_its_move_waits_until_it_is_unused(servi
             assert env.node.waits
             assert await actions(env, using) == "drain drain"
         assert not env.node.waits
+
+
+@pytest.mark.parametrize("why", [NO_SYNCHRONOUS_STANDBY, AWAITED_STANDBY_MISSING, STANDBY_STALLED])
+async def test_a_primary_that_only_waits_for_a_standby_gets_reads(serving, why):
+    async with serving(Node(members="ab")) as env:
+        node = env.node
+        failing = replace(node.group.slots[0], not_serving=True)
+        node.state.groups["g"] = replace(node.group, slots=(failing,))
+        node.tell("a", waiting := Report(not_serving=why, restart=RestartStatus(ready=True)))
+        assert await actions(env) == "keep send"
+        node.tell("b", Report(health=FAILED))
+        assert await actions(env) == "send keep"
+        assert await actions(env, to="owners") == "keep drain"
+        for fault in ({"health": FAILED}, {"restart": RestartStatus()}, {"not_serving": "other"}):
+            node.tell("a", replace(waiting, **fault))
+            assert (await actions(env)).startswith("keep")
 
 
 async def test_only_a_standby_that_was_fit_serves_on_while_the_primary_stops(serving):

@@ -11,6 +11,8 @@ class MemberCondition:
     """The member holds a term, and its lease has not expired."""
     serving: bool = False
     """It is the leader, and its program is promoted and able to work."""
+    commits_wait: bool = False
+    """It would be serving, except that commits wait for a standby."""
     standby: bool = False
     """No process works under a term."""
     running: bool = False

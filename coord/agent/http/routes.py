@@ -29,7 +29,8 @@ def passes(path: str, query: Mapping[str, str], condition: MemberCondition) -> b
         case "replica" | "standby":
             return replica
         case "read-only":
-            return primary or replica or (condition.readable_offline and matches)
+            offline = condition.readable_offline and matches
+            return primary or replica or offline or condition.commits_wait
         case "sync" | "synchronous":
             return sync
         case "async" | "asynchronous":

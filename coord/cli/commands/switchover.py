@@ -23,7 +23,7 @@ FAILOVER_TIMEOUT_MS = 90_000
 force_option = click.option(
     "--force",
     is_flag=True,
-    help="Accept the loss of what the successor lacks: slots or unlogged rows.",
+    help="Accept a successor that reports an obstacle, or lacks slots or unlogged rows.",
 )
 slot_option = click.option(
     "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."

@@ -29,8 +29,10 @@ def why_behind(
 
     A report may predate a large transaction. With `since_ms`, the time at which the move was
     requested, the successor must therefore be known to have applied everything up to that time.
-    `force` accepts what is `lacking`.
+    `force` accepts what is `lacking`, and an obstacle that the successor has reported.
     """
+    if not force and (obstacle := view.succession(successor.session.handle).obstacle):
+        return obstacle
     if not force and (missing := lacking(view, group, slot, successor.session)):
         return f"it lacks {missing}"
     if not _is_served(view, group, slot):

@@ -136,6 +136,7 @@ def switchover(
         target = min(
             ranking.eligible,
             key=lambda c: (
+                bool(view.succession(c.session.handle).obstacle),
                 bool(why_unfit(group, c.report)),
                 bool(lacking(view, group, slot, c.session)),
                 bool(why_behind(view, group, slot, c, force=True)),
@@ -148,6 +149,13 @@ def switchover(
         raise Conflict(
             f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; to force it: "
             f"{failover_command(group, slot, to)}",
+            group=name,
+            member=to,
+        )
+    if not force and (obstacle := view.succession(target.handle).obstacle):
+        raise Conflict(
+            f"'{to}' cannot take over '{name}': {obstacle}. '{owner.member}' stays primary; "
+            f"correct that, or risk an outage: coordctl switchover {name} --to {to} --force",
             group=name,
             member=to,
         )

@@ -13,11 +13,13 @@ from coord.core.state import Group, Member, Session, State
 
 
 class Succession(NamedTuple):
-    """The fields of a member's diagnostics that say what it takes to succeed it."""
+    """The fields of a member's diagnostics that say who can succeed whom."""
 
     resources: Sequence[str] = ()
     failover_quorum: int = 0
     is_known: bool = True
+    obstacle: str = ""
+    """Why its own promotion would probably fail. That bars a planned move, but no failover."""
 
 
 @dataclass(slots=True, kw_only=True)  # Not frozen, which would slow down every step.

@@ -253,10 +253,11 @@ class Operations:
             }
             if affected:
                 # Not `successor`, which is for a crash: a drain also moves manual groups.
-                verdicts = explain(
-                    self._coordinator.leader_view(), group.name, f"lose {lost}"
-                ).verdicts
-                to = next((verdict.member for verdict in verdicts if verdict.accepted), "")
+                view = self._coordinator.leader_view()
+                verdicts = explain(view, group.name, f"lose {lost}").verdicts
+                sessions = state.sessions_in(group.name)
+                barred = {one.member for one in sessions if view.succession(one.handle).obstacle}
+                to = next((v.member for v in verdicts if v.accepted and v.member not in barred), "")
                 locks = {state.sessions[one].member for one in owners if state.sessions[one].lock}
                 leaving += [
                     admin_pb2.Departure(

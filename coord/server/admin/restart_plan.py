@@ -67,7 +67,7 @@ class GroupSurvey:
         primary = next((m for m in self.slots if self._must_be_first(m)), None)
         if primary is None:
             for owner in () if options.force else owners:
-                self._check_losses(owner)
+                self._check_successors(owner)
             return (*map(self._standby_step, standbys), *map(self._owner_step, owners))
         lowered = [member for member in standbys if self._must_be_first(member)]
         if primary not in owners:
@@ -97,15 +97,18 @@ class GroupSurvey:
         in_place = self._in_place_step(primary, downtime)
         return (*map(self._standby_step, before), in_place, *map(self._standby_step, after))
 
-    def _check_losses(self, owner: MemberId) -> None:
+    def _check_successors(self, owner: MemberId) -> None:
         name = self.group.name
-        losses = forced_losses(self._coordinator, name, self.slots[owner])
+        reasons = forced_losses(self._coordinator, name, self.slots[owner])
         standbys = sorted(self.live.keys() - self.slots.keys())
         successors = [m for m in standbys if self._may_own(m) and self._is_promotable(m)]
-        if successors and all(member in losses for member in successors):
+        for member in successors:
+            if obstacle := self._view.succession(self.live[member].session.handle).obstacle:
+                reasons[member] = f"{member} cannot take over: {obstacle}"
+        if successors and all(member in reasons for member in successors):
             raise Conflict(
-                f"the restart of {owner} needs a switchover, but {losses[successors[0]]}; see "
-                f"coordctl status, or accept that loss: coordctl restart {name} --force",
+                f"the restart of {owner} needs a switchover, but {reasons[successors[0]]}; see "
+                f"coordctl status, or accept that: coordctl restart {name} --force",
                 group=name,
             )
 

@@ -12,10 +12,13 @@ from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group, Session, Slot
 
 AUTOMATIC = (Cause.UNHEALTHY, Cause.FAILBACK, Cause.REBALANCED)
+PLANNED = (Cause.DRAINED, Cause.FAILBACK)
 FAILURES = (Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY)
 
 
 def check_decision(view: View, command: Command) -> Iterator[str]:
+    if isinstance(command, AskRelease) and command.cause in PLANNED and not command.cancel:
+        yield from _check_obstacles(view, command)
     if isinstance(command, Transfer):
         for grant in command.grants:
             for problem in () if grant.forced else _check_grant(view, command, grant):
@@ -33,6 +36,16 @@ def check_decision(view: View, command: Command) -> Iterator[str]:
                     problems += _check_failback(view, group, target)
             for problem in problems:
                 yield f"the owner of {group.name}/{release.slot} was demoted despite {problem}"
+
+
+def _check_obstacles(view: View, command: AskRelease) -> Iterator[str]:
+    for release in command.asked:
+        group = view.state.groups[release.group]
+        for one in _sessions(view, group):
+            is_owner = one.handle == group.slots[release.slot].owner
+            may_succeed = not is_owner and release.to in ("", one.member)
+            if may_succeed and view.succession(one.handle).obstacle:
+                yield f"{group.name}/{release.slot} may move to {one.member} despite its obstacle"
 
 
 def _check_grant(view: View, command: Transfer, grant: Grant) -> Iterator[str]:

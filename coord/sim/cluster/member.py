@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
+from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.aio import Member
 from coord.client.locks.opening import request_lock
 from coord.client.locks.tracker import LockTracker
@@ -322,6 +323,8 @@ class SimMember:
         if self._member is not None:
             report = self._report
             progress = report.progress if report.progress >= 0 else None
+            if report.diagnostics or self._member._diagnostics:
+                self._member._set_diagnostics(Diagnostics.FromString(report.diagnostics or b""))
             self._member.report(HEALTH[report.health], report.detail, progress)
 
     async def _main(self) -> None:

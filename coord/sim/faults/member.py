@@ -2,13 +2,18 @@
 
 from dataclasses import replace
 
-from coord.core.planning.ranking import Report
+from coord.api.v1.types_pb2 import Diagnostics
+from coord.core.planning.ranking import DEGRADED, Report
+from coord.core.warnings import ReplicationCode
 from coord.sim.env.kernel import TOKEN
 from coord.sim.faults.context import FaultContext, pick_member
 from coord.sim.faults.node import kill_leader
 from coord.sim.recovery import STOP_MS, remove_duplicate
 
 FOREVER_MS = 1e12
+OBSTACLE = Diagnostics(
+    warnings=["no login"], warning_details=[{"code": ReplicationCode.AGENT_LOGIN_FAILS.name}]
+).SerializeToString()
 
 
 def kill_member(sim: FaultContext) -> str:
@@ -57,7 +62,16 @@ def member_leaves(sim: FaultContext) -> str:
 def member_reports_unhealthy(sim: FaultContext) -> str:
     member = pick_member(sim)
     member.report = replace(member.report, health=sim.rng.integer(1, 2), detail="ill")
-    sim.later(0.5, 8, lambda: setattr(member, "report", Report(progress=member.report.progress)))
+
+    def recover() -> None:
+        """A degraded member is healthy again at first, but reports an obstacle."""
+        diagnostics = None
+        if member.report.health == DEGRADED:
+            diagnostics = OBSTACLE
+            sim.later(0.5, 8, recover)
+        member.report = Report(progress=member.report.progress, diagnostics=diagnostics)
+
+    sim.later(0.5, 8, recover)
     return f"{member.key} reports bad health"
 
 

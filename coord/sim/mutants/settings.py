@@ -116,6 +116,15 @@ def failback_hold_ignored(patches: Patches) -> None:
     _ignore(patches, moves, "_failback", failback_hold_ms=0)
 
 
+@_mutant(
+    "no planned move goes to a member that reports an obstacle",
+    group=_group(failback=Failback.WHEN_HEALTHY, failback_hold_ms=200),
+    faults=("member_reports_unhealthy", "operator_drains"),
+)
+def obstacle_ignored(patches: Patches) -> None:
+    patches.wrap(moves, "why_behind", lambda original, *rest: original(*rest, force=True))
+
+
 @_mutant("only an operator fails a manual group over", group=_group(failover=FailoverMode.MANUAL))
 def manual_ignored(patches: Patches) -> None:
     _ignore(patches, assignment, "why_blocked", failover=FailoverMode.AUTOMATIC)

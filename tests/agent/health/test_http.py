@@ -54,6 +54,7 @@ def standby(state=State.STREAMING, **fields):
             WRITES | READS | {"read-only-sync", "read-only-quorum"},
         ),
         (MemberCondition(leader=True, running=True), {"leader", "health"}),
+        (MemberCondition(leader=True, commits_wait=True), {"leader", "read-only"}),
         (MemberCondition(running=True), {"health"}),
         (standby(), READS | {"replica", "async"}),
         (standby(sync=SyncMode.SYNC), READS | {"replica", "sync", "read-only-sync"}),
