@@ -16,6 +16,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from coord.agent.config.member import MemberConfig
+from coord.agent.drivers.base import DatabaseDriver
 from coord.agent.failed_starts import ExitCause
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
@@ -24,6 +25,7 @@ from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 0.25
 """A hung file system or resolver must not delay the restart."""
+SERVER_TIMEOUT_S: Final = 10.0
 NOT_RUN: Final = (126, 127)
 FROM_OUTSIDE: Final = (128 + signal.SIGKILL, 128 + signal.SIGTERM, 128 + signal.SIGINT)
 SEE_OUTPUT: Final = "see its output in the agent's log"
@@ -54,6 +56,20 @@ async def find_cause(settings: MemberConfig, status: ExitStatus) -> ExitCause:
     if status.code in NOT_RUN:
         return ExitCause(f"a command or library is missing or cannot be run; {SEE_OUTPUT}")
     return ExitCause(SEE_OUTPUT)
+
+
+async def find_server_cause(driver: DatabaseDriver) -> str:
+    """The same for a database. It has the server parse its configuration, which takes a while."""
+
+    def find() -> str:
+        faults = (one for one in driver.start_faults() if one.fatal or one.summary)
+        return next((one.summary or one.message for one in faults), "")
+
+    with suppress(OSError, RuntimeError):
+        async with asyncio.timeout(scaled(SERVER_TIMEOUT_S)):
+            if fault := await asyncio.to_thread(find):
+                return fault
+    return "see the server's log or the agent's, or run `coord-agent check`"
 
 
 def _faults(settings: MemberConfig, status: ExitStatus) -> Iterator[str]:

@@ -7,7 +7,7 @@ from typing import Final
 from coord.agent.actions import Apply, Grant, RoleChange
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
-from coord.agent.exit_causes import ended_by_itself, find_cause
+from coord.agent.exit_causes import ended_by_itself, find_cause, find_server_cause
 from coord.agent.health.checks import Checks
 from coord.agent.membership import GroupMembership
 from coord.agent.pending_settings import PendingSettings
@@ -185,21 +185,31 @@ class ProgramRunner:
             self._checks.stop()
             self._pending.program_started()
             status = done.result()
-            if ended_by_itself(status) and self._supervisor.may_fail_to_start(self._now()):
+            if ended_by_itself(status) and self._needs_cause():
                 self._tasks.start(explain(status))
             else:
                 self._apply(self._supervisor.exited(self._now(), status.text))
 
         async def explain(status: ExitStatus) -> None:
-            cause = None
+            text, cause = status.text, None
             try:
-                cause = await find_cause(self._settings, status)
+                if isinstance(self._driver, DatabaseDriver):
+                    text += f"; {await find_server_cause(self._driver)}"
+                else:
+                    cause = await find_cause(self._settings, status)
             except Exception:
                 log.exception("cannot tell why the program has ended")
-            self._apply(self._supervisor.exited(self._now(), status.text, cause=cause))
+            self._apply(self._supervisor.exited(self._now(), text, cause=cause))
 
         process.pid.add_done_callback(started)
         process.ended.add_done_callback(ended)
+
+    def _needs_cause(self) -> bool:
+        """A database is examined only once it has stepped down, so that no failover waits."""
+        supervisor = self._supervisor
+        if isinstance(self._driver, DatabaseDriver):
+            return supervisor.phase == Phase.STARTING and supervisor.active_grant is None
+        return supervisor.may_fail_to_start(self._now())
 
     def _must_retry(self, done: asyncio.Future[None], *, offline: bool = False) -> bool:
         """Whether a driver call failed through no fault of the program."""

@@ -6,15 +6,19 @@ that works under the lease through the guardian (`GuardianClient.call`), so that
 the lease expires.
 """
 
+import asyncio
 from abc import abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
 from coord.agent.actions import RoleChange
 from coord.agent.drivers.examination import Examination
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.leaving import LeavingStandby
+from coord.agent.drivers.ports import why_cannot_listen
+from coord.agent.drivers.settings import Database
 from coord.agent.failsafe import FailsafeState
 from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
@@ -127,6 +131,8 @@ class DatabaseDriver(Driver):
     """Commits wait for some of the synchronous standbys, whichever answer first."""
     _overdue: frozenset[tuple[int, str]] = frozenset()
     """The transactions that outlasted the last `prepare_move`."""
+    _port_problem: str = ""
+    """Why the last `_require_port` failed."""
 
     @abstractmethod
     async def check(self) -> str:
@@ -154,6 +160,16 @@ class DatabaseDriver(Driver):
         """Polled until the checks first pass. Whenever the value changes, the start timeout begins
         again. None: unknown."""
         return None
+
+    def start_faults(self) -> Iterable[Finding]:
+        """What may have made the server exit during its start. Blocks, so it runs in a thread."""
+        return ()
+
+    async def _require_port(self, settings: Database) -> None:
+        """For `prepare`, which is then repeated until the server can listen."""
+        self._port_problem = await asyncio.to_thread(why_cannot_listen, settings)
+        if self._port_problem:
+            raise RetryLater(self._port_problem)
 
     async def prepare_move(self) -> None:
         """Shortens the primary's shutdown, before routers hold callers for a planned move. The move

@@ -9,6 +9,8 @@ class Finding:
     """The cause and the remedy."""
     fatal: bool = True
     """False: a warning, which leaves the exit code at 0."""
+    summary: str = ""
+    """What `coordctl status` says after a failed start, if the message may quote a secret."""
 
 
 def warning(message: str) -> Finding:

@@ -3,7 +3,6 @@ a new database in a scratch directory. This module has what the drivers' trials 
 the checks of what a trial must not use itself: the port, the real directories and the memory."""
 
 import asyncio
-import errno
 import os
 import re
 import signal
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.findings import Finding, warning
+from coord.agent.drivers.ports import why_cannot_listen
 from coord.agent.drivers.scratch import Scratch, scratch_directory, server_can
 from coord.agent.drivers.settings import Database
 from coord.agent.process.guardian_client import GuardianClient
@@ -137,13 +137,8 @@ def _local_addresses(name: str) -> set[str]:
 
 def check_port(settings: Database) -> Iterator[Finding]:
     """For a member whose server does not run."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in settings.host else socket.AF_INET) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind((settings.host, settings.port))
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            yield Finding(f"port {settings.port} is in use: free it, or change [member] address")
+    if fault := why_cannot_listen(settings):
+        yield Finding(fault)
 
 
 def check_memory(setting: str, size: int) -> Iterator[Finding]:

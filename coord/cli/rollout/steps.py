@@ -17,6 +17,7 @@ from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import printable
 from coord.cli.rollout.gate import HealthGate, NotHealthy
 from coord.config.diff import Action as ConfigAction
+from coord.core.warnings import ReplicationCode
 from coord.deployment.changes import HostChanges
 from coord.deployment.plan import Action, Step
 from coord.deployment.survey import MemberName
@@ -147,15 +148,17 @@ class Rollout:
 
     def _renew_node_certificates(self) -> None:
         """A node restarts only once the cluster has answered, which expired ones may prevent."""
-        renewed = False
-        for task in self._needed("node"):
-            files = [file for file in task.step.write if file.content.startswith(PEM)]
-            if files and task.step.verb == "restart":
-                task.say(f"renewing the certificate of {task.step.unit.name}")
-                task.host.replace_tls_files(task.step, *files)
-                renewed = True
-        if renewed:
+        if [task for task in self._needed("node") if self._renew_before_restart(task)]:
             self._protect_what_works()
+
+    def _renew_before_restart(self, task: Task) -> bool:
+        """Returns whether the unit is to be restarted, and has got new certificates."""
+        files = [file for file in task.step.write if file.content.startswith(PEM)]
+        if not files or task.step.verb != "restart":
+            return False
+        task.say(f"renewing the certificate of {task.step.unit.name}")
+        task.host.replace_tls_files(task.step, *files)
+        return True
 
     def _retire_authorities(self) -> None:
         tasks = [(task, task.step.trust_last) for task in self._tasks if task.step.trust_last]
@@ -236,6 +239,7 @@ class Rollout:
         gate = self._gate
         gate.wait()
         self._protect_what_works()
+        reloaded = self._repair_logins(tasks)
         tasks.sort(key=lambda task: (not self._has_problem(task.step), self._owns(task.step)))
         starts = any(not task.step.running for task in tasks)
         for task in tasks:
@@ -243,7 +247,8 @@ class Rollout:
             if step.verb == "restart":
                 self._prepare_restart(task)
             else:
-                self._apply(task)
+                if task not in reloaded:
+                    self._apply(task)
                 if not step.running:
                     self._restart(task)
                 elif step.action:
@@ -266,6 +271,22 @@ class Rollout:
         for host, step in tasks:
             host.finish(step)
         self._await_successors(groups)
+
+    def _repair_logins(self, tasks: list[Task]) -> list[Task]:
+        """Agents that cannot log in get their files at once, because no standby could pass the
+        gate before its primary has a valid certificate. Returns the tasks that were applied."""
+        reloaded = []
+        for task in sorted(tasks, key=lambda task: not self._owns(task.step)):
+            members = map(self._gate.member, task.step.members)
+            codes = {one.code for member in members for one in member.warning_details}
+            if ReplicationCode.AGENT_LOGIN_FAILS.name not in codes:
+                continue
+            if task.step.verb == "reload":
+                self._apply(task)
+                reloaded.append(task)
+            else:
+                self._renew_before_restart(task)
+        return reloaded
 
     def _prepare_restart(self, task: Task) -> None:
         """An agent that works keeps its files until its restart: they may need the new drop-in,

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import os
 import signal
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -16,8 +17,10 @@ from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.bootstrap import HAS_DATA
 from coord.agent.drivers.data_directory import MYSQL, DataDirectoryLock
 from coord.agent.drivers.examination import Examination, with_set_aside
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.hooks import HookDriver
+from coord.agent.drivers.mysql import preflight
 from coord.agent.drivers.mysql.client_sessions import MysqlSessions
 from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
@@ -25,6 +28,7 @@ from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import ReplicationControl
 from coord.agent.drivers.mysql.examination import Examiner
 from coord.agent.drivers.mysql.health import CONNECTION_LIMITS, Health
+from coord.agent.drivers.mysql.login_probe import LoginProbe
 from coord.agent.drivers.mysql.primary import PrimaryMonitor
 from coord.agent.drivers.mysql.promotion import catch_up, release_locks
 from coord.agent.drivers.mysql.server import PID_FILE
@@ -71,6 +75,8 @@ class SemisyncDriver(DatabaseDriver):
         self._lock = DataDirectoryLock(self._server.data, PID_FILE)
         self._startup = Startup(self._context)
         self._health = Health(self._server)
+        self._login = LoginProbe(self._server)
+        self._login_task: asyncio.Task[None] | None = None
         self._examiner = Examiner(self._server, identity.id)
         self._role: PrimaryMonitor | StandbyMonitor | None = None
         self._resumed: StandbyMonitor | None = None
@@ -96,7 +102,7 @@ class SemisyncDriver(DatabaseDriver):
     def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
         objection = self._context.objection or self._context.bootstrap.problem
-        return self._volumes.problem or objection or unchecked
+        return self._port_problem or self._volumes.problem or objection or unchecked
 
     # ---- before the server starts ----
 
@@ -105,6 +111,7 @@ class SemisyncDriver(DatabaseDriver):
         self.set_not_serving("")
         self._context.forget_server()
         self._lock.acquire()
+        await self._require_port(self._server.settings)
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
         while await asyncio.to_thread(self._volumes.test):  # noqa: ASYNC110
@@ -143,7 +150,10 @@ class SemisyncDriver(DatabaseDriver):
         return self._role.failover_quorum if isinstance(self._role, PrimaryMonitor) else 0
 
     def warnings(self) -> tuple[StatusWarning, ...]:
-        return tuple(self._volumes.warnings)
+        return (*filter(None, [self._login.warning]), *self._volumes.warnings)
+
+    def start_faults(self) -> Iterable[Finding]:
+        return preflight.start_faults(self._server.settings)
 
     async def startup_progress(self) -> object:
         return await self._health.startup_progress()
@@ -251,9 +261,10 @@ class SemisyncDriver(DatabaseDriver):
     def _start_monitor(self) -> None:
         if self._monitor_task is None:
             self._monitor_task = asyncio.create_task(repeat(self._monitor, lambda: MONITOR_S))
+            self._login_task = asyncio.create_task(self._login.run())
 
     def _stop_tasks(self) -> None:
-        for task in filter(None, (self._role_task, self._monitor_task)):
+        for task in filter(None, (self._role_task, self._monitor_task, self._login_task)):
             task.cancel()
         self._role = self._role_task = self._monitor_task = self._state = None
 

@@ -9,9 +9,11 @@ import re
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.certificates import check_pair
 from coord.agent.drivers.data_directory import MYSQL, DataDirectoryLock, is_empty
 from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.mysql import preflight_writers as writers
@@ -26,7 +28,14 @@ from coord.agent.drivers.mysql.layout import (
     log_base,
     log_index,
 )
-from coord.agent.drivers.mysql.options import TOOL_TIMEOUT_S, Options, canonical, is_on, quoted
+from coord.agent.drivers.mysql.options import (
+    TOOL_TIMEOUT_S,
+    Options,
+    canonical,
+    is_on,
+    quoted,
+    read_option_file,
+)
 from coord.agent.drivers.mysql.settings import NO_IPV6, Mysql, ServerSettings
 from coord.agent.drivers.trial import check_port
 from coord.errors import Unavailable
@@ -72,6 +81,20 @@ async def preflight(settings: ServerSettings) -> list[Finding]:
     ):
         findings += check_port(settings)
     return findings
+
+
+def start_faults(settings: ServerSettings) -> Iterator[Finding]:
+    """Only the checks that explain why a server has exited during its start."""
+    if file := settings.config_file:
+        try:
+            settings = replace(settings, file_options=read_option_file(settings.server, file))
+        except ValueError:
+            yield Finding(f"the server cannot read its options: correct {file}")
+    options = Configuration(settings, member="").effective()
+    yield from _paths(settings, options)
+    yield from _binary(settings)
+    if (certificate := options.get("ssl-cert")) and (key := options.get("ssl-key")):
+        yield from check_pair(settings.data / certificate, settings.data / key)
 
 
 def _options(settings: ServerSettings, configuration: Configuration) -> Iterator[Finding]:
@@ -213,10 +236,13 @@ def _binary(settings: ServerSettings) -> Iterator[Finding]:
         result = _run(settings, *server, *options, english, f"--datadir={empty}", *mode)
     for line in result.stderr.splitlines():
         if found := re.search(r"\[ERROR\].*?((unknown|while setting|invalid) .*)", line, re.I):
+            name = re.search(r"(?:variable|option|' to) '-*([\w.-]+)", line)
+            summary = f"the server rejects {f'the option {name[1]}' if name else 'an option'}"
             if plugins and found[2].lower() == "unknown":
-                yield warning(f"unless a plugin defines it, the server will not start: {found[1]}")
+                message = f"unless a plugin defines it, the server will not start: {found[1]}"
+                yield Finding(message, fatal=False, summary=summary)
             else:
-                yield Finding(f"the server rejects an option: {found[1]}")
+                yield Finding(f"the server rejects an option: {found[1]}", summary=summary)
 
 
 async def _running_server(

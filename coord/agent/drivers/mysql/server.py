@@ -175,6 +175,10 @@ class Server:
             await self._route(endpoint), *queries, timeout_s=timeout_s
         )
 
+    async def log_in_as_peer(self, timeout_s: float) -> None:
+        """Log in to this member's server over the network, as the other members do."""
+        await self._connections.query(self.endpoint, timeout_s=timeout_s)
+
     async def acknowledge(self, file: str, offset: int) -> None:
         """Complete the commits up to this position. A promotable standby must have them."""
         self.acknowledged += 1

@@ -171,7 +171,7 @@ def rejected(error: CoordError) -> bool:
 
 def tls_failed(error: CoordError) -> bool:
     """Whether a certificate was not accepted, or the server offers no TLS although it must."""
-    return any(text in _libpq_message(error) for text in ("certificate", NO_TLS))
+    return any(text in _libpq_message(error) for text in ("certificate", "unknown ca", NO_TLS))
 
 
 def _libpq_message(error: CoordError) -> str:

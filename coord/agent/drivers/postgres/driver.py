@@ -11,6 +11,7 @@ everything else from the server.
 import asyncio
 import logging
 import signal
+from collections.abc import Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -22,13 +23,14 @@ from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext, re
 from coord.agent.drivers.bootstrap import Bootstrap
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectoryLock
 from coord.agent.drivers.examination import Examination, with_set_aside
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupRecord, GroupState
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.lineage import Acks, PromotionStep
 from coord.agent.drivers.lineage_tracker import LineageTracker
-from coord.agent.drivers.postgres import eligibility
+from coord.agent.drivers.postgres import eligibility, preflight
 from coord.agent.drivers.postgres.archive.monitor import ArchiveMonitor
 from coord.agent.drivers.postgres.client_sessions import PostgresSessions
 from coord.agent.drivers.postgres.clone import Cloner
@@ -112,6 +114,8 @@ class PostgresDriver(DatabaseDriver):
         self._refusal = ""
         """Why the last promotion was refused. It holds until the next comparison."""
         self._must_compare = False
+        self._reload_due = False
+        """The server was taken over and not checked yet. Monitors need a login to reload it."""
         self._resuming: asyncio.Task[None] | None = None
         self._unadopted: ControlFile | None = None
         """Data that no agent has run yet, until the group is known to have a database."""
@@ -131,11 +135,21 @@ class PostgresDriver(DatabaseDriver):
         running = self._monitor.problem if self._monitor else ""
         stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
-        problem = self._problem or running or self._health.problem
+        problem = self._port_problem or self._problem or running or self._health.problem
         return problem or self._volumes.problem or self._bootstrap.problem or unchecked
 
     async def check(self) -> str:
-        return await self._health.run()
+        failure = await self._health.run()
+        reload_due, self._reload_due = self._reload_due, False
+        if reload_due and (failure or self._health.warning):
+            try:
+                await self._context.write(self._server.reload_without_login)
+            except StorageError as error:
+                log.warning("cannot reload the server: %s", error.message)
+        return failure
+
+    def start_faults(self) -> Iterable[Finding]:
+        return preflight.start_faults(self._server.settings)
 
     def replication(self) -> Replication | None:
         status = self._monitor.replication if self._monitor else None
@@ -185,6 +199,8 @@ class PostgresDriver(DatabaseDriver):
         await self._server.disconnect()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
         self._lock.acquire()
+        self._reload_due = False
+        await self._require_port(self._server.settings)
         try:
             await self._cloner.recover()
             await self._archive.note_stop()
@@ -195,6 +211,7 @@ class PostgresDriver(DatabaseDriver):
             self._problem = error.message
             raise RetryLater(error.message) from None
         self._problem = ""
+        await self._require_port(self._server.settings)  # A clone may have taken hours.
 
     async def _run_step(self, facts: StartFacts, step: Step) -> None:
         server, cloner, role_context = self._server, self._cloner, facts.role_context
@@ -338,6 +355,7 @@ class PostgresDriver(DatabaseDriver):
 
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
+        self._reload_due = True
         PostgresSessions(self._server, self._context.clock).restore()
         self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
         if not role_context.term:

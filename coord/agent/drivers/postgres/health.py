@@ -76,7 +76,7 @@ class HealthCheck:
         return self.recovering
 
     def _note_startup_failure(self, error: CoordError) -> None:
-        if sqlstate(error) in ("", CANNOT_CONNECT_NOW):
+        if sqlstate(error) in ("", CANNOT_CONNECT_NOW) and not tls_failed(error):
             return
         now, since = self._clock.node_ms(), self._refusing_since_ms
         if since is None or now - since >= UNUSABLE_MS:

@@ -12,6 +12,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from coord.agent.drivers.certificates import check_pair
 from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres import preflight_access as access
@@ -52,6 +53,18 @@ async def preflight(settings: Postgres) -> list[Finding]:
     except (OSError, subprocess.TimeoutExpired) as error:
         findings.append(Finding(f"cannot examine {settings.data}: {error}"))
     return findings
+
+
+def start_faults(settings: Postgres) -> Iterator[Finding]:
+    """Only the checks that explain why a server has exited during its start."""
+    configuration, data = Configuration(settings), settings.data.absolute()
+    configured = configuration.configured()
+    yield from _check_directory(settings)
+    yield from _check_syntax(settings, configuration.find(), str(data))
+    yield from access.check_server_tls(settings, configured)
+    if is_true(configured.get("ssl", "off")):
+        certificate = data / configured.get("ssl_cert_file", "server.crt")
+        yield from check_pair(certificate, data / configured.get("ssl_key_file", "server.key"))
 
 
 async def _check_existing(settings: Postgres) -> list[Finding]:
@@ -123,7 +136,10 @@ def _check_syntax(settings: Postgres, file: Path | None, data: str) -> Iterator[
     options = (f"--{name}={value}" for name, value in values.items() if name not in INCLUDES)
     result = _run(settings, "postgres", "-C", "port", "-D", data, *options)
     if result.returncode:
-        yield Finding(f"PostgreSQL rejects its configuration: {one_line(result.stderr)}")
+        rejects = "PostgreSQL rejects its configuration"
+        places = re.findall(r'parameter "[\w.]+"|file "/[^"]+"(?: line \d+)?', result.stderr)
+        summary = f"{rejects}: {', '.join(places[:2]) or 'run `coord-agent check`'}"
+        yield Finding(f"{rejects}: {one_line(result.stderr)}", summary=summary)
 
 
 def _check_directory(settings: Postgres) -> Iterator[Finding]:

@@ -15,7 +15,7 @@ from coord.agent.drivers.findings import Finding, warning
 from coord.agent.drivers.postgres import hba
 from coord.agent.drivers.postgres.adoption import upstream_of
 from coord.agent.drivers.postgres.conf_syntax import is_true, read_text
-from coord.agent.drivers.postgres.configuration import Configuration
+from coord.agent.drivers.postgres.configuration import MANAGED_CONF, Configuration
 from coord.agent.drivers.postgres.connections import Connector, rejected, tls_failed
 from coord.agent.drivers.postgres.files import server_can_read
 from coord.agent.drivers.postgres.settings import SSL_FILES, SSL_MODES, Postgres
@@ -55,7 +55,9 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
             rule = "" if "password" in error.facts else ", and admit it in pg_hba.conf"
             return [Finding(f"{message}; {_role_remedy(settings)}{rule}")], []
         # The agent's `listen`, `access` and `options` may remove other causes.
-        return [Finding(message, fatal=tls_failed(error) and not other_rules)], []
+        # So may a reload, if the server's certificate is at fault: the trial checks the new file.
+        renewable = (settings.data / MANAGED_CONF).exists() and " alert " not in error.message
+        return [Finding(message, fatal=tls_failed(error) and not (other_rules or renewable))], []
     if not superuser:
         return [Finding(f"{settings.role} is not a superuser: {_role_remedy(settings)}")], []
     if weak_commits and settings.synchronous_mode != SynchronousMode.OFF:

@@ -36,6 +36,12 @@ DIRECTORIES: Final = (
     *("pg_xact", "pg_subtrans", "pg_multixact", "pg_commit_ts", "pg_twophase"),
 )
 """What commits write to. Each can be a mount point, or a link to another volume."""
+ROLE_SETTINGS: Final = ("synchronous_standby_names", "primary_conninfo", "primary_slot_name")
+RUNTIME_OPTIONS: Final = (
+    *("restore_command", "synchronized_standby_slots"),
+    *("sync_replication_slots", "hot_standby_feedback"),
+)
+"""All that `Server.runtime_options` can have."""
 NO_STANDBY: Final = "coord_nobody"
 """A standby name that no server uses. Commits that wait for it block until the agent changes it."""
 
@@ -228,6 +234,17 @@ class Server:
             managed["primary_conninfo"], managed["primary_slot_name"] = upstream
             self._adoption.release_upstream()
         self.configuration.write(managed, self.runtime_options)
+
+    def reload_without_login(self) -> None:
+        """Has the server read its certificates and login rules again. The role settings stay as the
+        last agent wrote them, and are rewritten so that no ALTER SYSTEM overrides them."""
+        written = self.configuration.written()
+        managed, runtime = (
+            {name: written[name] for name in names if name in written}
+            for names in (ROLE_SETTINGS, RUNTIME_OPTIONS)
+        )
+        self.configuration.write(managed, runtime)
+        self.signal(signal.SIGHUP)
 
     # ---- the process ----
 

@@ -11,7 +11,8 @@ from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.group_record import GroupState
 from coord.agent.drivers.lineage import PromotionStep
 from coord.agent.drivers.postgres import eligibility, slots, verify
-from coord.agent.drivers.postgres.health import RecoveryProgress
+from coord.agent.drivers.postgres.connections import sqlstate
+from coord.agent.drivers.postgres.health import CANNOT_CONNECT_NOW, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import SqlSession
@@ -141,10 +142,10 @@ class StandbyMonitor(Monitor):
     async def _check_server(self) -> None:
         try:
             state = await read_state(self.session)
-        except (CoordError, asyncio.CancelledError):
+        except (CoordError, asyncio.CancelledError) as error:
             self.replication = None
-            if self._applied is None:
-                self._check_recovery()
+            if self._applied is None and isinstance(error, CoordError):
+                self._check_recovery(error)
             raise
         self.stalled = False
         if not state.in_recovery:
@@ -157,9 +158,11 @@ class StandbyMonitor(Monitor):
         if reason := await self._server.insufficient_limits():
             self._context.restart(reason)
 
-    def _check_recovery(self) -> None:
+    def _check_recovery(self, error: CoordError) -> None:
+        """An open standby is idle too, so only the server's own answer shows that it is closed."""
+        closed = sqlstate(error) == CANNOT_CONNECT_NOW
         now = self._context.clock.node_ms()
-        if self._recovery.advanced() or not self._recovery.in_replay:
+        if self._recovery.advanced() or not (closed and self._recovery.in_replay):
             self._recovered_ms = now
         self.stalled = now - self._recovered_ms > scaled(STALLED_MS)
         if self.stalled and not self._server.marked(Flag.REWIND):
