@@ -10,6 +10,7 @@ in an order that is safe if it is interrupted:
 import asyncio
 import logging
 import signal
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -42,6 +43,8 @@ log = logging.getLogger("coord.agent")
 CYCLE_S: Final = 0.4
 PROBE_S: Final = 0.2
 """How long a cycle waits for the standbys. A later answer counts in the next cycle."""
+FIRST_STANDBY_MS: Final = 3000
+"""For this long after a promotion, the first standby's connection is reported at once."""
 DEMOTE_LOCK_S: Final = 10
 DEMOTE_CATCH_UP_MS: Final = 2500
 
@@ -178,10 +181,22 @@ class PrimaryMonitor:
             waits = self._synchronous_mode != SynchronousMode.OFF
             if waits and not isinstance(self._context.settings, Mysql):
                 jobs.append(MariadbCancellations(self._context).run())
+            if self._synchronous_mode == SynchronousMode.STRICT and self._recorded:
+                jobs.append(self._report_first_standby())
             await asyncio.gather(*jobs)
         finally:
             for task in filter(None, (*self._probes.values(), self._confirming)):
                 task.cancel()
+
+    async def _report_first_standby(self) -> None:
+        """Routers hold the callers until then, and a cycle also waits for the lost primary."""
+        deadline = self._context.now() + scaled(FIRST_STANDBY_MS)
+        with suppress(CoordError):
+            while self._context.now() < deadline:
+                if (own := await self._control.read()).clients:
+                    self._report_commits(own)
+                    return
+                await asyncio.sleep(scaled(POLL_S))
 
     async def _cycle(self) -> None:
         context, control = self._context, self._control

@@ -54,6 +54,8 @@ class StandbyMonitor:
         self._source: Source | None = None
         self._term = 0
         """The term in which replication was last started."""
+        self._successor_term: int | None = None
+        """The last term for whose promotion it has stopped receiving from the former primary."""
         self._listed = False
         self._strict_term = 0
         """The term whose primary was last seen to be strict. Without nodes, nothing tells."""
@@ -189,6 +191,9 @@ class StandbyMonitor:
         history = context.housekeeping.without(own.history or own.applied, shared)
         if source is None:
             self._lag = None
+            await self._leave_former_primary(group_state)
+            if self._joining() and self._successor_term == group_state.owner_term:
+                return  # A comparison would wait for the lost host, and delay the next cycle.
             objection = self._defect(own) or context.unmanaged_source(own, group_state)
             context.set_objection(objection or await context.tracker.objection(history))
             return
@@ -209,6 +214,24 @@ class StandbyMonitor:
             context.set_objection(decision.reason)
         else:
             self._reclone(await self._keep_log(own, decision))
+
+    async def _leave_former_primary(self, group_state: GroupState) -> None:
+        """MariaDB takes a second to stop receiving from a lost host. Do that during the successor's
+        promotion, and not afterwards, when commits wait."""
+        context = self._context
+        if isinstance(context.settings, Mysql) or not 0 < self._term < group_state.owner_term:
+            return
+        successor = await context.group_record.client.primary(context.group)
+        async with self._changing:
+            own = await self._control.read()
+            # The relay log is kept only while the applier runs.
+            if not (own.ack_enabled and own.replica and own.replica.running):
+                return
+            if successor is None or successor.address == own.replica.source:
+                return
+            log.info("no longer receiving from %s, whose term has ended", own.replica.source)
+            self._term, self._successor_term = 0, group_state.owner_term
+            await self._control.execute("STOP REPLICA IO_THREAD")
 
     async def _keep_log(self, own: ServerState, decision: PromotionDecision) -> PromotionDecision:
         """A diverged copy stays expendable only if its extra transactions can be set aside."""
