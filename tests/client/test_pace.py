@@ -9,9 +9,10 @@ RESERVE_MS = 1150
 
 
 def next_heartbeat(tracker):
-    while not (sent := only(SendHeartbeat, tracker.tick(now := tracker.wake_at()))):
-        pass
-    return now, sent[0].sequence
+    for _ in range(100):
+        if sent := only(SendHeartbeat, tracker.tick(now := tracker.wake_at())):
+            return now, sent[0].sequence
+    raise AssertionError("no heartbeat is sent")
 
 
 def overloaded(tracker):

@@ -233,3 +233,16 @@ def test_a_failed_member_confirms_no_term_and_still_reports_its_restart():
     tracker.report_restart(status)
     (heartbeat,) = only(SendHeartbeat, tracker.roles(1000, S1, 10, {0: 7}))
     assert (heartbeat.taken, tracker.restart_status) == ((), status)
+
+
+def test_the_release_of_one_slot_does_not_hide_the_expiry_of_another():
+    tracker = standby(0)
+    tracker.roles(0, S1, 10, {0: 7, 1: 8})
+    tracker.step_down(100, 0)
+    assert [one.slot for one in only(Demote, tracker.stopped(3000, 0, 7))] == [1]
+
+
+def test_a_tracker_takes_the_clock_and_the_setting_of_its_runner():
+    tracker = standby(0)
+    tracker.attach(lambda: 5, awaits_start=True)
+    assert (tracker.failsafe.node_ms(), tracker.awaits_start) == (5, True)

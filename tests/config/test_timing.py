@@ -168,3 +168,8 @@ def test_the_leaders_heartbeats_use_only_spare_time(election_ms, fsync_ms, perio
 def test_the_budget_is_what_an_election_leaves(lease_ms, heartbeat_ms, total_ms, backoff_ms):
     budget = timing.lease_budget(replace(SAMPLE, timing=Timing(heartbeat_ms=heartbeat_ms)))
     assert (budget.total_ms(lease_ms), budget.backoff_ms(lease_ms)) == (total_ms, backoff_ms)
+
+
+def test_a_primary_reserves_an_election_with_the_largest_backoff():
+    budget = timing.lease_budget(SAMPLE)
+    assert budget.reserve_ms == budget.election_ms + budget.backoff_ms(3_600_000)

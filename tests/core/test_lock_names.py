@@ -24,8 +24,9 @@ def test_each_string_has_a_valid_group_of_its_own():
 
 
 def test_the_limit_counts_bytes():
-    with pytest.raises(InvalidArgument, match="513 bytes"):
+    with pytest.raises(InvalidArgument, match="513 bytes") as refused:
         group_for("ü" * 256 + "a")
+    assert refused.value.facts == {"field": "group"}
 
 
 def test_a_rule_covers_exactly_the_strings_that_it_names():

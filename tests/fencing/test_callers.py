@@ -17,7 +17,7 @@ from coord.fencing import callers
 from coord.fencing.callers import Caller
 from coord.fencing.rpc import TermInterceptor, ThreadTermInterceptor
 from coord.fencing.terms import headers
-from coord.fencing.web import TermMiddleware, WsgiTermMiddleware
+from coord.fencing.web import TermMiddleware, WsgiTermMiddleware, _disconnect
 
 SCOPE = {
     "type": "http",
@@ -177,3 +177,40 @@ async def test_a_handler_that_reads_from_the_context_gets_no_stale_message(fence
     await handler.stream_unary(None, context)
     assert received == [1, 2]
     context.abort.assert_awaited_once()
+
+
+def test_a_threaded_handler_of_an_asyncio_server_is_closed_while_it_sends(fences):
+    closed = threading.Event()
+
+    def serve(*_):
+        try:
+            yield "unread"
+        finally:
+            closed.set()
+
+    context = Mock(["invocation_metadata", "set_trailing_metadata", "set_code", "set_details"])
+    context.invocation_metadata.return_value = headers(7, 1).items()
+    guarded = ThreadTermInterceptor(fences).intercept_service(
+        lambda _: grpc.unary_stream_rpc_method_handler(serve), Mock(method="/s/Pay")
+    )
+    fences.checks = -inf
+    responses = guarded.unary_stream(None, context)
+    assert next(responses) == "unread"
+    fences.check = Mock(side_effect=StaleTerm("there is a newer term"))
+    assert closed.wait(20)
+    context.set_code.assert_called_with(grpc.StatusCode.FAILED_PRECONDITION)
+
+
+@pytest.mark.parametrize("error", [AttributeError, OSError, ValueError])
+def test_a_hidden_or_closed_socket_is_left_alone(error):
+    _disconnect(Mock(fileno=(fileno := Mock(side_effect=error))))
+    fileno.assert_called_once()
+
+
+def test_all_waits_share_one_thread_and_none_delays_the_exit(fences, caller, monkeypatch):
+    monkeypatch.setattr(callers, "threading", Mock(Thread=(thread := Mock())))
+    watcher, fences.checks = callers._Watcher(), inf
+    with watcher.watching(caller, 0, "first"), watcher.watching(caller, 0, "second"):
+        thread.call_args.kwargs["target"]()
+    started = [(one.kwargs["target"], one.kwargs["daemon"]) for one in thread.call_args_list]
+    assert started == [(watcher._run, True), ("first", True), ("second", True)]

@@ -218,3 +218,11 @@ def test_only_an_unfinished_file_of_another_user_is_waited_for(tmp_path, monkeyp
         patch.setattr(fcntl, "flock", flock := Mock(wraps=fcntl.flock))
         FileGuard(tmp_path / "state").advance(7)
     assert (call(ANY, fcntl.LOCK_EX) in flock.mock_calls) == leftover.startswith("new")
+
+
+def test_a_known_term_costs_only_one_sync_of_the_directory(tmp_path, monkeypatch):
+    guard = FileGuard(tmp_path / "state")
+    guard.advance(7)
+    monkeypatch.setattr("coord.fencing.files.sync_path", sync := Mock())
+    guard.write(7, b"x")
+    assert sync.call_args_list.count(call(tmp_path)) == 1

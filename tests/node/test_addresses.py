@@ -39,3 +39,19 @@ def test_a_removed_node_is_forgotten():
     leader.on_report("n1", "a")
     state = State(feature_level=COPY_LEVEL, addresses=("n1=a", "n2=b"))
     assert leader.due(state, 0) == SetAddresses(running=("n2=b",))
+
+
+def test_a_repeated_report_and_a_complete_record_cause_no_proposal():
+    leader, state = leader_of("n1"), State(feature_level=COPY_LEVEL)
+    leader.on_report("n1", "a")
+    command = leader.due(state, 0)
+    leader.on_report("n1", "a")
+    assert leader.due(state, 1) is None
+    state.addresses = command.running
+    assert leader.due(state, RETRY_MS) is None
+
+
+def test_a_single_node_proposes_at_once_unless_it_has_no_address():
+    state = State(feature_level=COPY_LEVEL)
+    assert leader_of().due(state, 0) == SetAddresses(running=("n2=b",))
+    assert NodeAddresses("n2", {}, None).due(state, 0) is None

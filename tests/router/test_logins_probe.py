@@ -133,6 +133,7 @@ async def test_only_mariadb_gets_a_header_and_only_until_it_rejects_one(server, 
     server.answers += answers
     assert await probe_mysql(ADDRESS, "u", header=True) == found
     assert server.received[-1].startswith(PROXY_LOCAL) == found.proxy_header
+    assert TLS not in server.received[-1]
 
 
 async def test_the_handshake_with_mysql_is_completed(server):
@@ -152,3 +153,10 @@ async def test_mysql_without_a_verdict_is_an_error(server, answer, error):
     server.answers.append(answer)
     with pytest.raises(ConnectionError, match=error):
         await probe_mysql(ADDRESS, "u", header=False)
+
+
+async def test_a_silent_server_is_an_error(monkeypatch):
+    monkeypatch.setattr("coord.router.logins_probe.TIMEOUT_S", 0.001)
+    monkeypatch.setattr(asyncio, "open_connection", lambda *_: asyncio.Event().wait())
+    with pytest.raises(TimeoutError):
+        await probe_postgres(ADDRESS, ("g",))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.core.lease_budget import LeaseBudget
 from coord.engine.raft.backoff import DELAY_WINDOW_S, Backoff
 from coord.engine.settings import EngineSettings
 
@@ -110,3 +111,10 @@ def test_timeouts_are_longer_for_as_long_as_a_peer_stays_overloaded(node, report
     assert node.backoff.extra_s == extra_s
     node.run(2)
     assert node.backoff.extra_s == 0
+
+
+def test_the_allowance_for_drift_is_not_part_of_the_budget(node):
+    budget = LeaseBudget(election_min_ms=200, election_ms=500, drift_ppm=100_000)
+    backoff = Backoff(EngineSettings(configured_budget=budget), node)
+    backoff.limit_for_lease(2200)
+    assert backoff.limit_s == budget.backoff_ms(2000) / 1000

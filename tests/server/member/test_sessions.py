@@ -118,6 +118,7 @@ async def test_a_retried_queued_open_gets_the_session_of_its_own_process(node, s
     request = {"request_id": "r", "incarnation": "pid 1", "resume_token": old.id}
     queued = await node.open(**request)
     assert queued == node.state.members["g"]["a"].queued.id != old.id
+    await node.open("b")
     if started:
         node.end(old)
     assert await node.open(**request) == (node.state.session_of("g", "a") if started else queued)
@@ -159,6 +160,33 @@ async def test_another_identity_gets_no_session_by_repeating_a_request(node, sta
         if stage == "started":
             node.end(old)
     with called_by("other"), pytest.raises(PermissionDenied):
+        await node.open(**request)
+
+
+async def test_not_even_an_admin_gets_a_session_by_repeating_its_request(node):
+    request = {"request_id": "r", "incarnation": "pid 1"}
+    with called_by("svc"):
+        await node.open(**request)
+    with called_by("root", role=Role.ADMIN), pytest.raises(AlreadyExists, match="pid 1"):
+        await node.open(**request)
+
+
+async def test_a_retry_gets_its_session_at_a_node_that_does_not_identify_callers(node):
+    with called_by("svc"):
+        session = await node.open(request_id="r")
+    assert await node.open(request_id="r") == session
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+async def test_a_retried_queued_open_learns_that_its_session_has_ended(node, deleted):
+    old = await node.open()
+    request = {"request_id": "r", "incarnation": "pid 1", "resume_token": old.id}
+    await node.open(**request)
+    node.end(old)
+    node.end(node.state.session_of("g", "a"))
+    if deleted:
+        del node.state.groups["g"], node.state.members["g"]
+    with pytest.raises(SessionLost):
         await node.open(**request)
 
 
