@@ -7,7 +7,8 @@ The rules:
 
 1. No process works under a grant before a kill deadline is set, and that deadline is BEFORE the
    lease expires. By then every process is dead, even if the agent no longer runs. Each acknowledged
-   heartbeat extends the deadline. It is cleared only when no process works under the grant.
+   heartbeat extends the deadline, unless it has passed and the grant has ended. It is cleared only
+   when no process works under the grant.
 2. The program is asked to stop one grace period before the kill deadline. The grace period is part
    of the lease, at most a quarter of it, so one lost heartbeat stops nothing. If a pause or a stall
    has taken the agent into that period, it first waits briefly for a renewal.
@@ -178,6 +179,8 @@ class Supervisor:
         self._granted: Grant | None = None
         """The coordinator's current grant to this member."""
         self._until_ms = MemberMs(0)
+        self._kill_at_ms = MemberMs(0)
+        """The last kill deadline that was set for `active_grant`."""
         self.lease_ms = 0
         self._primary = ""
         self._primary_term = 0
@@ -368,6 +371,7 @@ class Supervisor:
         `pause` is the previous `tolerated_checks` if the group was paused.
         """
         self._until_ms, self.lease_ms = now + left_ms, lease_ms
+        self._kill_at_ms = self._kill_deadline_ms()
         self.active_grant = self._prepared = handoff.working
         self._failures = handoff.failures
         # Not `handoff.undemoted`: the reload may have added or removed the hook.
@@ -430,10 +434,11 @@ class Supervisor:
         if term_of and self._granted and term_of(self._granted.slot) != self._granted.term:
             self._granted = None
         self._until_ms, self.lease_ms = now + left_ms, lease_ms
-        deadline: list[Action] = (
-            [SetKillDeadline(self._kill_deadline_ms())] if self.active_grant else []
-        )
-        return deadline + self._reconcile(now)
+        if not self.active_grant:
+            return self._reconcile(now)
+        if self._granted == self.active_grant or now < self._kill_at_ms:
+            self._kill_at_ms = self._kill_deadline_ms()
+        return [SetKillDeadline(self._kill_at_ms), *self._reconcile(now)]
 
     def follow(
         self, now: MemberMs, primary: str, term: int = 0, any_vacant: bool = False
@@ -697,7 +702,8 @@ class Supervisor:
             self.active_grant = desired
             self._serving = False
             self._demotion_due = RoleChange.DEMOTE in self.rules.role_changes
-            return [SetKillDeadline(self._kill_deadline_ms())]
+            self._kill_at_ms = self._kill_deadline_ms()
+            return [SetKillDeadline(self._kill_at_ms)]
         if self._leaving and self.phase != Phase.DOWN:
             return self._stop("the agent is stopping")
         return self._bring_up(now)

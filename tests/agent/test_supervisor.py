@@ -728,3 +728,21 @@ def test_a_standby_that_is_promoted_during_a_clone_is_prepared_again() -> None:
     supervisor.renewed(0, left_ms=1000, lease_ms=1000)
     assert any(isinstance(action, Stop) for action in supervisor.promoted(0, grant))
     assert Start(grant) in supervisor.exited(1, "cancelled")
+
+
+@pytest.mark.parametrize(
+    ("waited_ms", "term", "extended"),
+    [(10 * LEASE_MS, None, False), (LEASE_MS - 1, FIRST.term, True), (1000, None, True)],
+    ids=["lease ran out", "renewed at the last moment", "planned move"],
+)
+def test_a_renewal_does_not_save_a_program_that_has_outlived_its_lease(waited_ms, term, extended):
+    harness = primary(always=False)
+    before = harness.kill_at_ms
+    harness.now += waited_ms
+    for _ in range(2):
+        harness.do("renewed", left_ms=LEASE_MS, lease_ms=LEASE_MS, term_of=lambda _: term)
+        assert harness.kill_at_ms == before + waited_ms * extended
+    harness.do("demoted", FIRST)
+    harness.exit()
+    assert harness.do("promoted", SECOND) == [Start(SECOND)]
+    assert harness.kill_at_ms == before + waited_ms

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from coord.agent.process.deadline import KillDeadline
+from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.exit_status import GUARDIAN_KILLED, ExitStatus
 from coord.agent.process.procfs import kill_tree
 from coord.client.runtime.timers import DeadlineTimer
@@ -112,7 +112,7 @@ class GuardianClient:
             member_ms, now = self._clock.member_ms(), steady_ns()
             deadline = deadline.after_pauses(lambda name: self._read_host_clock(name, now[0]), now)
             until_ms = deadline.lease_end_ms(member_ms=member_ms, now=steady_ns())
-            self._set_backstop(deadline)
+            self._set_backstop(deadline, member_ms, now)
         return Handoff(stored["bequest"], until_ms, main, stored["how"], stored["epitaph"])
 
     def _read_host_clock(self, name: str, since_ns: int) -> HostOffset | None:
@@ -190,14 +190,14 @@ class GuardianClient:
         """
         if at_ms is None:
             self._set("fuse", {"fuse": None})
-            self._set_backstop(None)
+            self._clear_backstop()
         else:
             now, (host, member_ms) = steady_ns(), self._read_clocks()
             deadline = KillDeadline.from_member_clock(
                 at_ms, margin_ms, grace_ms, now=now, host=host, member_ms=member_ms
             )
             self._set("fuse", deadline.to_message())
-            self._set_backstop(deadline)
+            self._set_backstop(deadline, member_ms, now)
 
     def set_cleanup_command(
         self, argv: Sequence[str], env: Mapping[str, str], timeout_ms: int
@@ -223,23 +223,26 @@ class GuardianClient:
 
     def close(self) -> None:
         """Has the guardian stop all processes and exit. Does not wait for it."""
-        self._set_backstop(None)
+        self._clear_backstop()
         if self._listening is not None:
             self._listening.cancel()
         if self._writer is not None:
             self._writer.close()
 
-    def _set_backstop(self, deadline: KillDeadline | None) -> None:
-        """Enforces the deadline if the guardian does not."""
-        member_ms, now = self._clock.member_ms(), steady_ns()
-        if deadline is not None and self._deadline is not None and deadline.passed(now):
+    def _set_backstop(self, deadline: KillDeadline, member_ms: MemberMs, now: Reading) -> None:
+        """Enforces the deadline if the guardian does not. It takes the readings that the deadline
+        was computed from: a newer `member_ms` could include a pause that the deadline does not."""
+        if self._deadline is not None and deadline.passed(now):
             return  # Repeating that the lease is over must not postpone anything.
+        self._clear_backstop()
+        self._deadline = deadline
+        at_ms = member_ms + deadline.backstop(now).left_ms(now)
+        self._backstop = DeadlineTimer(self._clock, at_ms, self._enforce_soon)
+
+    def _clear_backstop(self) -> None:
         if self._backstop is not None:
             self._backstop.cancel()
-        self._deadline = deadline
-        if deadline is not None:
-            at_ms = member_ms + deadline.backstop(now).left_ms(now)
-            self._backstop = DeadlineTimer(self._clock, at_ms, self._enforce_soon)
+        self._deadline = None
 
     def _enforce_soon(self) -> None:
         self._backstop = asyncio.get_running_loop().call_later(READ_S, self._enforce)
@@ -298,7 +301,7 @@ class GuardianClient:
     def _handle_event(self, event: dict[str, object]) -> None:
         match event:
             case {"enforced": at} if at == self._state_messages.get("fuse", {"fuse": at})["fuse"]:
-                self._set_backstop(None)
+                self._clear_backstop()
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
             case {"ended": int(name), "how": str(result)} if name in self._running:

@@ -164,3 +164,13 @@ def test_no_kill_is_logged_for_a_program_that_has_stopped_by_then(host):
     host.now.return_value, host.orphans.return_value = (DEADLINE_NS,) * 2, []
     jobs.step()
     host.log.assert_not_called()
+
+
+async def test_a_pause_while_a_deadline_is_sent_does_not_postpone_the_agents_own():
+    clock = SystemClock()
+    clock.member_ms = lambda: 0
+    client = GuardianClient(clock, AsyncMock())
+    client._send = lambda **_: setattr(clock, "member_ms", lambda: 3_600_000)
+    client.set_kill_deadline(60_000, margin_ms=200)
+    client.close()
+    assert client._backstop.at_ms == 60_100
