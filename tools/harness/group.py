@@ -180,11 +180,13 @@ class DatabaseGroup(ABC):
 
     async def replaced(self, name: str, before: dict[str, Any]) -> dict[str, Any]:
         """Wait until a new agent has the role that the old one had, and return its status."""
+        # A new standby's role is "none" until its agent has seen that it replicates.
+        role = "primary" if before["role"] == "primary" else "standby"
 
         async def check() -> dict[str, Any]:
             state = await self.status(name)
             other = state.get("agent") not in (None, before["agent"])
-            return state if other and state["role"] == before["role"] else {}
+            return state if other and state["role"] == role else {}
 
         return await until(check)
 
