@@ -41,7 +41,7 @@ def find_absences(coordinator: Coordinator) -> dict[str, Absence]:
             text = "was stopped, and has not connected since; start it, or see its log if you have"
         elif name in learners and name not in reports:
             cause = "added"
-            text = "was added, and has not joined yet; start it with an empty data directory"
+            text = "was added, and has not joined yet; start it (the first time without data)"
         else:
             continue
         absences[name] = Absence(cause, f"node {name} {text}")

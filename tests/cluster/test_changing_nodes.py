@@ -76,7 +76,7 @@ async def test_status_says_why_a_node_takes_no_part_only_if_that_is_known(tmp_pa
         await cluster.coordctl("node", "replace", "n3")
         await until_shown("added")
         await cluster.start("n3")
-        await until_page_has(n3, "/metrics", "coord_state_current 1.0")
+        await cluster.until_voting("n1", "n2", "n3")
 
         await cluster.kill("n3")
         await until_page_has(n1, "/v1/status", "node n3 has not reported for")
