@@ -1,7 +1,6 @@
 """Flask under gunicorn and FastAPI under uvicorn lock the same objects, while nodes fail."""
 
 import http.client
-import socket
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -92,11 +91,9 @@ def get(port, path):
         return connection.getresponse().read().decode()
 
 
-def start_servers(programs):
+def start_servers(programs, ports):
     for name, source in {"shop": SHOP, "wsgi": FLASK, "asgi": FASTAPI}.items():
         (programs.folder / f"{name}.py").write_text(source)
-    with socket.create_server(("127.0.0.1", 0)) as a, socket.create_server(("127.0.0.1", 0)) as b:
-        ports = a.getsockname()[1], b.getsockname()[1]
     programs.start(
         *("-m", "gunicorn", "--workers=2", "--threads=4", f"-b127.0.0.1:{ports[0]}", "wsgi:app"),
         HOME=str(programs.folder),
@@ -105,7 +102,6 @@ def start_servers(programs):
     programs.start("-m", "uvicorn", "--no-access-log", f"--port={ports[1]}", "asgi:app")
     for port in ports:
         wait_for(lambda port=port: get(port, "/pay/1") == "paid", ignoring=(ConnectionError,))
-    return ports
 
 
 @contextmanager
@@ -144,7 +140,8 @@ def test_no_process_ends_and_no_holders_overlap_through_a_nodes_loss_and_an_outa
         coord.testing.Cluster(groups=[], folder=tmp_path / "nodes") as cluster,
         Programs(tmp_path, cluster.endpoints) as programs,
     ):
-        ports = start_servers(programs)
+        ports = tuple(cluster._local.spare_ports[:2])
+        start_servers(programs, ports)
         with customers(ports) as await_payments:
             await_payments()
             cluster.kill(cluster.leader())

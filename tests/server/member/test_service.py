@@ -360,11 +360,11 @@ async def test_members_are_redirected_before_a_node_stops(serving: Any) -> None:
         stream = env.connect()
         await stream.join("payments", "gateway-1")
         env.node.draining = True
+        with pytest.raises(grpc.aio.AioRpcError, match=r"use another node: 127.0.0.1:7102"):
+            await env.connect().read()
         stopping = asyncio.create_task(env.server.drain())
         redirect = await stream.read("redirect")
         assert list(redirect.endpoints) == ["127.0.0.1:7102", "127.0.0.1:7103"]
-        with pytest.raises(grpc.aio.AioRpcError, match=r"use another node: 127.0.0.1:7102"):
-            await env.connect().read()
         await stopping
 
 

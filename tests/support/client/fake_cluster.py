@@ -151,9 +151,16 @@ class FakeCluster:
                 max_clock_drift_ppm=10_000,
             )
         )
-        self.grant()
+        if len(self.owners) < self.slots:
+            self.grant()
+        else:  # No other member's roles change.
+            self.index += 1
+            self.send_roles(session)
 
     def _beats(self, stream: ServerStream, beats: member_pb2.Beats) -> None:
+        """Answers a batch with one message, as a real node does. On a loaded machine, one for each
+        heartbeat would be queued faster than they are written."""
+        acks = []
         for heartbeat in beats.beats:
             session = self.sessions.get(heartbeat.session_id)
             if session is None:
@@ -168,8 +175,9 @@ class FakeCluster:
             session.sequence = max(session.sequence, heartbeat.sequence)
             session.health = heartbeat.health
             session.taken.update({one.slot: one.term for one in heartbeat.taken})
-            ack = member_pb2.Ack(session_id=session.id, sequence=heartbeat.sequence)
-            stream.send(acks=member_pb2.Acks(acks=[ack]))
+            acks.append(member_pb2.Ack(session_id=session.id, sequence=heartbeat.sequence))
+        if acks:
+            stream.send(acks=member_pb2.Acks(acks=acks))
 
     def _released(self, stream: ServerStream, released: member_pb2.Released) -> None:
         for entry in released.slot_terms:
