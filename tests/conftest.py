@@ -23,6 +23,7 @@ NOT_FORKED = ("test_", "cli/", "daemon/", "agent/process/", "agent/test_parent.p
 
 def pytest_addoption(parser, pluginmanager):
     pluginmanager.register(tiers)
+    pluginmanager.register(crashes)
     parser.addoption("--no-fork", action="store_true", help="execute every program of coord anew")
     parser.addoption(
         "--needs",
@@ -33,7 +34,6 @@ def pytest_addoption(parser, pluginmanager):
 
 
 def pytest_configure(config):
-    config.pluginmanager.register(crashes)
     config.pluginmanager.register(scheduling)
     # A shell ignores it in background jobs. The programs that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:

@@ -27,13 +27,16 @@ def test_that_hangs():
 def test_that_crashes():
     if only_once("crashed"):
         faulthandler._sigsegv()
+
+def test_that_fails():
+    raise ValueError("two\\nlines")
 """
 
 
 def test_the_report_has_the_stacks_of_a_hang_and_of_a_crash(tmp_path):
     (tmp_path / "test_ends.py").write_text(TESTS)
     options = "-p xdist -p tests.support.crashes -n 1 --dist loadfile --basetemp temporary"
-    settings = "-o faulthandler_timeout=2 -o faulthandler_exit_on_timeout=true"
+    settings = "-o faulthandler_timeout=2 -o faulthandler_exit_on_timeout=true --list-failures=list"
     root = str(Path(__file__).parents[1])
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options.split(), *settings.split()],
@@ -48,3 +51,8 @@ def test_the_report_has_the_stacks_of_a_hang_and_of_a_crash(tmp_path):
     assert "pluggy" not in report
     assert "In short:\nTask in wait_long:" in report
     assert "In short:\nFatal Python error: Segmentation fault\nCurrent thread" in report
+    assert sorted((tmp_path / "list").read_text().splitlines()) == [
+        "test_ends.py::test_that_crashes - worker 'gw1' crashed",
+        "test_ends.py::test_that_fails - ValueError: two lines",
+        "test_ends.py::test_that_hangs - worker 'gw0' crashed",
+    ]

@@ -2,7 +2,8 @@
 
 pytest itself prints them at once, among the progress lines, where the end of a log does not show
 them. A thread's stack does not tell what its event loop waits for, so the report of a hang also has
-the tasks. Its last lines repeat the cause.
+the tasks. Its last lines repeat the cause. `--list-failures` writes one line for each failure of
+any kind, for the end of a log.
 """
 
 import asyncio
@@ -20,6 +21,14 @@ RUNNER_FRAME = re.compile(r'(?m)^  File ".*/(_pytest|pluggy|xdist|execnet)/.*\n'
 CAUSE = re.compile(r"(?m)^(?:Fatal Python error|Timeout|Current thread.*\n|Task).*\n")
 NO_DUMP = "It left no stack dump, so it was killed or called os._exit.\n"
 RERUN = "xdist runs the test again: any captured output or duration is from that second run."
+ERROR = re.compile(r"(?m)^(?:E  .*|worker .* crashed|Task in test_.*)")
+ERROR_MAX = 300
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--list-failures", metavar="FILE", help="append each failed test and its error to FILE"
+    )
 
 
 def pytest_configure(config):
@@ -71,6 +80,16 @@ class Controller:
     def __init__(self, config):
         self._folder = tempfile.TemporaryDirectory(prefix="coord-stacks-")
         config.add_cleanup(self._folder.cleanup)
+        self._failures = config.getoption("list_failures")
+
+    def pytest_runtest_logreport(self, report):
+        if report.failed and self._failures:
+            crash = getattr(report.longrepr, "reprcrash", None)
+            error = crash.message if crash else " ".join(ERROR.findall(report.longreprtext))
+            with open(self._failures, "a") as file:
+                print(report.nodeid, "-", " ".join(error.split())[:ERROR_MAX], file=file)
+
+    pytest_collectreport = pytest_runtest_logreport
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node):
