@@ -49,7 +49,7 @@ class Flag(StrEnum):
     """This MariaDB or MySQL primary has not started its scheduled events yet. A promotion sets it,
     and the primary's monitor clears it."""
     CLOSED = "coord.closed"
-    """This MySQL primary rejects writes, so that its first standby can be cloned under `strict`.
+    """This primary rejects writes, so that its first standby can be cloned under `strict`.
     Its monitor sets it. It is cleared when a standby connects, or the mode or the role changes."""
     ACK_COUNT = "coord.ackcount"
     """The agent sets how many standbys a MySQL commit waits for. The primary's monitor sets it, and

@@ -21,6 +21,7 @@ from coord.agent.drivers.mysql.layout import LOGS, detect_options
 from coord.agent.drivers.mysql.options import PLUGINS, Options, canonical, parse, remove_persisted
 from coord.agent.drivers.mysql.settings import PROXY_NETWORKS, Mysql, ServerSettings
 from coord.agent.drivers.settings import SynchronousMode
+from coord.sqldump import FINISH_CLONE
 from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")
@@ -246,7 +247,7 @@ class Configuration:
         self.save_inherited(self._data, self.inherited())
         own = SET_SCHEDULER.sub("", self.init_statements())
         extra = f"SET sql_mode = DEFAULT;\n{own}" if own else ""
-        self.write_init_file(self._data, extra)
+        self.write_init_file(self._data, extra if self._mysql else FINISH_CLONE + extra)
         if self._mysql and (self._data / PERSISTED).exists():
             # SET PERSIST would take precedence over the command line.
             persisted = json.loads((self._data / PERSISTED).read_bytes())

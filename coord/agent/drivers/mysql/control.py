@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from coord.agent.drivers.history import History
-from coord.agent.drivers.mysql.connections import error_number
+from coord.agent.drivers.mysql.connections import Row, error_number
 from coord.agent.drivers.mysql.options import canonical, sql_value
 from coord.agent.drivers.mysql.server import NEVER_MS, Server
 from coord.agent.drivers.mysql.state import ServerState
@@ -38,8 +38,6 @@ class ReplicationControl(ABC):
     """The word for a replica in this server's variable names."""
     required: ClassVar[Variables]
     """Further variables that failover depends on."""
-    commits_block_clones: ClassVar[bool] = False
-    """A commit that waits for a standby blocks the cloning of one."""
 
     def __init__(self, server: Server, clock: Clock) -> None:
         self.server = server
@@ -47,6 +45,10 @@ class ReplicationControl(ABC):
         self.ack_variable = f"rpl_semi_sync_{self.replica_word}_enabled"
         self._clock = clock
         self._executing = asyncio.Lock()
+
+    @abstractmethod
+    def commits_block_clone(self, own: ServerState, session: Row) -> bool:
+        """Whether this row of SHOW PROCESSLIST is a clone that waiting commits would block."""
 
     @abstractmethod
     async def read(self, endpoint: str = "") -> ServerState:

@@ -12,7 +12,7 @@ from typing import ClassVar, Final
 
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.drivers.mysql.connections import error_number, rejected
+from coord.agent.drivers.mysql.connections import Row, error_number, rejected
 from coord.agent.drivers.mysql.control import (
     LOCK_WAIT_TIMEOUT,
     POLL_S,
@@ -34,6 +34,7 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import Clock
+from coord.sqldump import CLONE_MARK
 from coord.system import SystemRandomSource
 
 log = logging.getLogger("coord.agent")
@@ -45,6 +46,7 @@ SIGNALLED: Final = 1644
 DISCONNECT_MS: Final = 2000
 """How long a demotion waits for disconnected sessions to end."""
 BLOCK_COMMITS_S: Final = 2
+CLONE_BLOCKED_S: Final = 2
 CHECKPOINT_S: Final = 15
 """The server's own limit, because closing the connection would not end a checkpoint."""
 LOG_BASE: Final = "SELECT @@log_bin_basename AS base"
@@ -102,6 +104,19 @@ class MariadbControl(ReplicationControl):
             writable=row["read_only"] in (0, "OFF"),
             replica=replica,
             ack_enabled=bool(row["acks"]),
+        )
+
+    def commits_block_clone(self, own: ServerState, session: Row) -> bool:
+        """Only a change of a definition or of a non-transactional table holds a lock that a clone
+        needs. BACKUP STAGE START waits for another clone."""
+        query = session["Info"] or ""
+        return bool(
+            own.waiting
+            and session["User"] == self.server.settings.role
+            and query.startswith(CLONE_MARK)
+            and not query.endswith("STAGE START")
+            and (session["State"] or "").startswith("Waiting for")
+            and session["Time"] >= CLONE_BLOCKED_S
         )
 
     async def has_committed(self) -> bool:

@@ -1,20 +1,26 @@
 """A MariaDB server. It is cloned by loading a dump."""
 
+import json
 import os
 import pwd
 import re
+import sys
 from pathlib import Path
 from typing import ClassVar, Final
 
+from coord.agent.drivers.client_sessions import AGENT_NAME
+from coord.agent.drivers.data_directory import run_tool
 from coord.agent.drivers.mysql.configuration import write_private
 from coord.agent.drivers.mysql.layout import log_base
 from coord.agent.drivers.mysql.options import Options, quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
 from coord.agent.drivers.mysql.server import Server
 from coord.agent.drivers.mysql.settings import ServerSettings
-from coord.errors import StorageError
+from coord.agent.drivers.passwords import as_utf8
+from coord.errors import StorageError, Unavailable
 from coord.net.addresses import split_address
 
+MAX_ERROR: Final = 400
 POSITION: Final = "position"
 """In the scratch directory: the GTIDs of the copy, one per line."""
 
@@ -41,25 +47,43 @@ class MariadbProvisioner(Provisioner):
 
     async def _copy(self, staging: Staging, source: str) -> None:
         settings, dump = self._settings, staging.scratch / "dump.sql"
-        host, port = split_address(source)
-        client = ("--no-defaults", f"--user={settings.role}", "--max-allowed-packet=1G")
-        tls: tuple[str, ...] = ("--skip-ssl-verify-server-cert",)
-        if settings.tls_ca:
-            tls = (f"--ssl-ca={settings.tls_ca}", "--ssl-verify-server-cert")
-        if settings.tls_cert:
-            tls += (f"--ssl-cert={settings.tls_cert}", f"--ssl-key={settings.tls_key}")
+        write = (sys.executable, "-m", "coord.sqldump", self._login(source))
+        await self._transfer(write, ">", dump, self._password(source))
+        settings.chown(dump)
         await self._initialize(staging, staging.data)
-        await self._run(
-            *(str(settings.programs / "mariadb-dump"), *client, f"--result-file={dump}"),
-            *(f"--host={host}", f"--port={port}", "--protocol=tcp", "--ssl", *tls),
-            *("--all-databases", "--single-transaction", "--master-data=1", "--gtid"),
-            *("--routines", "--events", "--hex-blob"),
-            source=source,
-        )
         async with self._temporary_server(staging, staging.data) as socket:
-            load = (str(settings.programs / "mariadb"), *client, f"--socket={socket}", "--skip-ssl")
-            await self._run("sh", "-c", 'exec "$@" < "$0"', str(dump), *load)
+            load = (
+                *(str(settings.programs / "mariadb"), "--no-defaults", f"--user={settings.role}"),
+                *(f"--socket={socket}", "--skip-ssl", "--max-allowed-packet=1G", "--comments"),
+                *("--binary-mode", "--default-character-set=utf8mb4"),
+            )
+            await self._transfer(load, "<", dump, settings.password)
             await self._reset_replication(staging, socket)
+
+    def _login(self, source: str) -> str:
+        settings = self._settings
+        host, port = split_address(source)
+        login = {"host": host, "port": port, "user": settings.role, "program_name": AGENT_NAME}
+        if settings.tls:
+            files = {"ca": settings.tls_ca, "cert": settings.tls_cert, "key": settings.tls_key}
+            given = {key: file for key, file in files.items() if file}
+            login["ssl"] = {**given, "verify_mode": bool(settings.tls_ca)}
+        return json.dumps(login, default=str)
+
+    async def _transfer(
+        self, argv: tuple[str, ...], direction: str, dump: Path, password: str
+    ) -> None:
+        """Run a program that writes (>) or reads (<) the dump, and report its own error."""
+        errors = dump.with_suffix(".errors")
+        errors.unlink(missing_ok=True)
+        script = f'errors=$1; shift; exec "$@" {direction} "$0" 2> "$errors"'
+        command: tuple[str, ...] = ("sh", "-Cc", script, str(dump), str(errors), *argv)
+        if direction == "<":  # The server's user may be unable to run the agent's Python.
+            command = self._settings.as_account(command)
+        result = await run_tool(self._processes, command, {"MYSQL_PWD": as_utf8(password)})
+        if not result.succeeded:
+            cause = errors.read_text(errors="replace").strip().rpartition("\n")[2]
+            raise Unavailable(cause[:MAX_ERROR] or f"the dump failed: {result}")
 
     async def _reset_replication(self, staging: Staging, socket: str) -> None:
         (row,) = await self._query(socket, "SELECT @@gtid_slave_pos, @@gtid_binlog_pos")

@@ -12,7 +12,7 @@ from typing import ClassVar, Final
 
 from coord.agent.drivers.history import History
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.drivers.mysql.connections import error_number
+from coord.agent.drivers.mysql.connections import Row, error_number
 from coord.agent.drivers.mysql.control import (
     POLL_S,
     READ_TIMEOUT_S,
@@ -58,7 +58,6 @@ class MysqlControl(ReplicationControl):
     source_word = "source"
     replica_word = "replica"
     required: ClassVar[Variables] = {}
-    commits_block_clones = True
     _old_uuid: tuple[int, str] = (0, "")
     """The last term that needed a new server UUID, and the UUID before."""
 
@@ -84,6 +83,9 @@ class MysqlControl(ReplicationControl):
             replica=replica,
             ack_enabled=bool(row["acks"]),
         )
+
+    def commits_block_clone(self, own: ServerState, session: Row) -> bool:
+        return bool(session["Command"] == "clone")
 
     def _assignment(self, name: str, value: str) -> tuple[str, ...]:
         return (*super()._assignment(name, value), f"RESET PERSIST IF EXISTS {name}")

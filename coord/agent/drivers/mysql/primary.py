@@ -231,7 +231,7 @@ class PrimaryMonitor:
         idle = self._confirming is None or self._confirming.done()
         if idle and not own.waiting and not self._confirmed.contains(own.applied):
             self._confirming = asyncio.create_task(self._confirm(own.applied))
-        if self._control.commits_block_clones and self._synchronous_mode == SynchronousMode.STRICT:
+        if self._synchronous_mode == SynchronousMode.STRICT:
             await self._allow_first_clone(own)
         if not context.group_record.failsafe.offline:
             self._peers = await context.peers()
@@ -351,12 +351,13 @@ class PrimaryMonitor:
             await self._verify()
         elif not own.clients and own.writable:
             (sessions,) = await server.query_each("SHOW PROCESSLIST")
-            if any(session["Command"] == "clone" for session in sessions):
+            if any(self._control.commits_block_clone(own, one) for one in sessions):
                 log.info("rejecting writes until the first standby has been cloned")
                 server.mark(Flag.CLOSED)
                 if not await self._control.reject_writes(1):
                     # Every other way to end a waiting commit reports success to its client.
                     self._context.restart("waiting commits block the cloning of a standby")
+                    server.signal(signal.SIGKILL)
 
     async def demote(self) -> None:
         """Reject writes, and give the standbys a moment to receive the last ones.

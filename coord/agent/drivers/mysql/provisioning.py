@@ -30,11 +30,13 @@ from coord.agent.drivers.scratch import scratch_directory
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
+from coord.sqldump import CLONE_MARK
 
 POLL_S: Final = 0.05
 STORAGE_OPTIONS: Final = (
     *("innodb", "aria", "lower-case", "character-set", "collation", "basedir", "lc-messages"),
     *("tmpdir", "plugin", "early-plugin", "keyring", "file-key", "hashicorp", "open-files"),
+    "ft-",
 )
 """Prefixes of the options that a temporary server shares with the member's."""
 FROM_SOURCE: Final = ("lower-case-table-names", "innodb-page-size", "skip-name-resolve")
@@ -119,7 +121,9 @@ class Provisioner(ABC):
         (row,) = await self._query(source, f"SELECT {columns}")
         inherited = {option: str(value) for option, value in row.items()}
         (row,) = await self._query(
-            source, "SELECT SUM(data_length + index_length) AS size FROM information_schema.tables"
+            source,
+            f"{CLONE_MARK}SELECT SUM(data_length + index_length) AS size "
+            "FROM information_schema.tables",
         )
         self._unlisted |= (self._settings.data / Flag.UNLISTED).exists()
         staging = await self._stage(inherited, int(row["size"] or 0), expendable=expendable)
@@ -138,7 +142,10 @@ class Provisioner(ABC):
         self._unlisted = False
 
     async def _initialize(self, staging: Staging, target: Path) -> None:
-        await self._run(*self.initialize_command(self._settings, staging.defaults_file, target))
+        argv = self.initialize_command(self._settings, staging.defaults_file, target)
+        result = await run_tool(self._processes, self._settings.as_account(argv), {})
+        if not result.succeeded:
+            raise Unavailable(f"{argv[0]}: {result}; see the agent's log")
 
     async def _run_first_sql(self, data: Path) -> None:
         if script := self._settings.first_sql:
@@ -232,14 +239,6 @@ class Provisioner(ABC):
                 files.remove(entry)
 
         await self._directory.in_thread(remove)
-
-    async def _run(self, *argv: str, source: str = "") -> None:
-        """`source`: the server that the program logs in to, unless it is the temporary one."""
-        password = self._password(source) if source else self._settings.password
-        environment = {"MYSQL_PWD": as_utf8(password)}
-        result = await run_tool(self._processes, self._settings.as_account(argv), environment)
-        if not result.succeeded:
-            raise Unavailable(f"{argv[0]}: {result}; see the agent's log")
 
     @asynccontextmanager
     async def _temporary_server(

@@ -1,0 +1,224 @@
+"""Reads everything as of one moment, and puts it into an order in which it can be loaded.
+
+Changes of definitions wait while all definitions are read, and those of a table until it is copied.
+Writes wait only for non-transactional tables, which are copied first.
+"""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from typing import Any, Final
+
+from coord.sqldump import CLONE_MARK, FIRST_LINE, PENDING, tables, views
+from coord.sqldump.programs import LOAD_SETTINGS, Programs
+from coord.sqldump.session import (
+    LOCK_WAIT_S,
+    DumpError,
+    Name,
+    Session,
+    copying,
+    identifier,
+    literal,
+)
+from coord.sqldump.tables import Column, Table
+
+ATTEMPTS: Final = 6
+OTHER_BACKUP_S: Final = 60
+HEADER: Final = f"""{FIRST_LINE}{LOAD_SETTINGS}\
+SET autocommit = 1, foreign_key_checks = 0, innodb_strict_mode = 0;
+/*M! SET check_constraint_checks = 0, max_statement_time = 0, binlog_format = ROW */;
+/*M! SET system_versioning_alter_history = KEEP */;
+/*M!101100 SET system_versioning_insert_history = 1, explicit_defaults_for_timestamp = 1 */;
+/*!80000 SET max_execution_time = 0, explicit_defaults_for_timestamp = 1 */;
+/*!80000 SET sql_require_primary_key = 0, sql_generate_invisible_primary_key = 0 */;
+/*!80400 SET restrict_fk_on_non_standard_key = 0 */;
+{tables.SET_CURRENT}"""
+OWN_TABLES: Final = ("general_log", "slow_log", "gtid_slave_pos", "transaction_registry")
+"""Prefixes of the tables in `mysql` that describe one server."""
+STATISTICS: Final = (Name("mysql", "innodb_table_stats"), Name("mysql", "innodb_index_stats"))
+"""The loading server writes to these too."""
+
+
+def dump(login: dict[str, Any], database: str = "") -> Iterator[str]:
+    """Raises DumpError."""
+    for attempts_left in reversed(range(ATTEMPTS)):
+        with ExitStack() as sessions:
+            try:
+                with copying(database or "the server"):
+                    snapshot = Snapshot(login, database, sessions)
+            except DumpError as error:
+                if error.temporary and attempts_left:
+                    continue
+                raise
+            yield from snapshot.statements()
+            return
+
+
+class Snapshot:
+    def __init__(self, login: dict[str, Any], database: str, sessions: ExitStack) -> None:
+        self._login = login
+        self._sessions = sessions
+        self._clone = not database
+        self._before = [HEADER]
+        """The statements that precede the rows."""
+        self._after: list[str] = []
+        self._tables: dict[Name, Table] = {}
+        self._views: list[views.View] = []
+        self._readers: list[tuple[Session, list[Table]]] = []
+        """The sessions that keep tables unchanged, in the order of copying."""
+        with closing(self._block_definitions()), closing(self._connect()) as self._catalog:
+            names = [database]
+            if self._clone:
+                found = self._catalog.query("SHOW DATABASES")
+                # The prefix marks a directory whose name no database can have.
+                names = [
+                    n for (n,) in found if n not in views.BUILT_IN and not n.startswith("#mysql50#")
+                ]
+            names = [self._list_database(name) for name in names]
+            self._lock_tables()
+            self._read_definitions(names)
+
+    def _connect(self) -> Session:
+        session = Session(self._login, CLONE_MARK if self._clone else "")
+        return self._sessions.enter_context(closing(session))
+
+    def _use(self, database: str) -> str:
+        """A backup names no database. The comment keeps the client from parsing the name."""
+        return f"/*!USE {identifier(database)} */;\n" if self._clone else ""
+
+    def _block_definitions(self) -> Session:
+        session = self._connect()
+        if session.mariadb:
+            session.query(f"SET lock_wait_timeout = {OTHER_BACKUP_S}", "BACKUP STAGE START")
+            session.query(f"SET lock_wait_timeout = {LOCK_WAIT_S}", "BACKUP STAGE BLOCK_DDL")
+        else:
+            session.query("LOCK INSTANCE FOR BACKUP")
+        return session
+
+    def _list_database(self, database: str) -> str:
+        """Returns its name as the server spells it."""
+        query = self._catalog.query
+        ((database, collation, *comment),) = query(
+            f"USE {identifier(database)}",
+            "SELECT DATABASE(), default_collation_name /*M! , schema_comment */ "
+            f"FROM information_schema.schemata WHERE schema_name = {literal(database)}",
+        )
+        if self._clone:
+            self._before.append(f"CREATE DATABASE IF NOT EXISTS {identifier(database)};\n")
+        options = collation + "".join(f" COMMENT {literal(one)}" for one in comment)
+        self._before.append(f"{self._use(database)}ALTER DATABASE COLLATE {options};\n")
+        for own, kind, engine, size, problem in query(
+            "SELECT table_name, table_type, engine, data_length, table_comment "
+            f"FROM information_schema.tables WHERE table_schema = {literal(database)}"
+        ):
+            name = Name(database, own)
+            if kind == "VIEW":
+                self._views.append(views.read(self._catalog, name))
+            elif not engine:
+                raise DumpError(f"cannot copy {name}: {problem}; repair it or drop it")
+            elif database != "mysql" or not own.startswith(OWN_TABLES):
+                self._tables[name] = Table(name, kind, engine, int(size or 0))
+        return database
+
+    def _lock_tables(self) -> None:
+        found = [one for one in self._tables.values() if one.has_rows]
+        found.sort(key=lambda one: (one.name in STATISTICS, one.size))
+        for system in (True, False):  # The server's own tables must not wait for a large one.
+            if locked := [
+                t for t in found if t.needs_lock and (t.name.database == "mysql") == system
+            ]:
+                session = self._connect()
+                session.query("LOCK TABLES " + ", ".join(f"{one.name} READ" for one in locked))
+                self._readers.append((session, locked))
+        session, found = self._connect(), [one for one in found if not one.needs_lock]
+        prepared = self._clone and session.query("XA RECOVER")
+        session.query(
+            "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+            "START TRANSACTION WITH CONSISTENT SNAPSHOT",
+        )
+        if self._clone:
+            if prepared := prepared or session.query("XA RECOVER"):
+                raise DumpError(
+                    f"cannot copy the prepared XA transaction {prepared[0][-1]!r}: "
+                    "commit it or roll it back",
+                    temporary=True,
+                )
+            self._record_position(session)
+        # In reverse, so that a return to its savepoint releases each table once it is copied.
+        for number, table in reversed(list(enumerate(found))):
+            with copying(table.name):
+                session.query(f"SAVEPOINT s{number}", f"SELECT 1 FROM {table.name} LIMIT 0")
+        self._readers.append((session, found))
+
+    def _record_position(self, session: Session) -> None:
+        (_, file), (_, offset) = session.query("SHOW STATUS LIKE 'binlog_snapshot_%'")
+        ((gtids,),) = session.stream(f"SELECT BINLOG_GTID_POS({literal(file)}, {offset})")
+        if gtids is None:
+            raise DumpError(f"cannot find the position {offset} in {file}", temporary=True)
+        self._after.append(f"SET GLOBAL gtid_slave_pos = '{gtids.decode()}';\n")
+
+    def _read_definitions(self, databases: list[str]) -> None:
+        session = self._catalog
+        if self._clone:
+            self._before += [
+                f"INSTALL PLUGIN IF NOT EXISTS {identifier(name)} SONAME {literal(library)};\n"
+                for name, library in session.query(
+                    "SELECT plugin_name, plugin_library FROM information_schema.plugins "
+                    "WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' "
+                    "AND plugin_type IN ('STORAGE ENGINE', 'DATA TYPE', 'FTPARSER')"
+                )
+            ]
+        self._before += views.broken(self._views, self._use, databases)
+        last, functions = [], []
+        for database in databases:
+            for table, *column in session.query(
+                f"USE {identifier(database)}",
+                "SELECT table_name, column_name, data_type, character_set_name, "
+                "generation_expression, extra FROM information_schema.columns "
+                f"WHERE table_schema = {literal(database)} ORDER BY ordinal_position",
+            ):
+                if found := self._tables.get(Name(database, table)):
+                    found.columns.append(Column(*column))
+            programs = Programs(session)
+            functions += programs.definer_functions()
+            last += [self._use(database), *programs.triggers(self._tables)]
+            if not self._clone:  # A clone gets these as rows of the database `mysql`.
+                self._after += programs.routines()
+                last += programs.events()
+        self._after += [*views.working(self._views, self._use, functions), *last]
+        for one in sorted(self._tables.values(), key=lambda one: one.kind != "SEQUENCE"):
+            if one.has_rows and not one.columns:
+                raise DumpError(f"cannot read the columns of {one.name}", temporary=True)
+            if one.name not in STATISTICS:
+                self._before.append(self._use(one.name.database))
+                if one.name.database == "mysql":
+                    self._before.append(f"DROP TABLE IF EXISTS {identifier(one.name.own)};\n")
+                with copying(one.name):
+                    session.query(f"USE {identifier(one.name.database)}")
+                    self._before.append(tables.definition(session, one))
+                if self._clone and one.engine == "MEMORY":
+                    self._keep_until_first_start(one)
+
+    def _keep_until_first_start(self, table: Table) -> None:
+        """The server that loads a clone stops afterwards, which would empty a MEMORY table."""
+        room = f"SET max_heap_table_size = GREATEST(@@GLOBAL.max_heap_table_size, {4 * table.size})"
+        back = f"ALTER TABLE {table.name} ENGINE MEMORY"
+        self._before.append(
+            f"ALTER TABLE {table.name} ENGINE InnoDB;\n"
+            f"CREATE TABLE IF NOT EXISTS {PENDING} (step TEXT) ENGINE InnoDB CHARSET utf8mb4;\n"
+            f"INSERT INTO {PENDING} VALUES ({literal(room)}), ({literal(back)});\n"
+        )
+
+    def statements(self) -> Iterator[str]:
+        yield from self._before
+        for session, held in self._readers:
+            for number, table in enumerate(held):
+                yield self._use(table.name.database)
+                with copying(table.name):
+                    yield from tables.rows(
+                        session, table, "REPLACE" if table.name in STATISTICS else "INSERT"
+                    )
+                    if not table.needs_lock:
+                        session.query(f"ROLLBACK TO s{number}")
+            session.close()
+        yield from self._after
+        yield "-- Dump completed\n"

@@ -1,0 +1,111 @@
+"""A connection that converts no value, and SQL's quoting. Bytes that are not UTF-8 pass through
+strings as surrogates."""
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final, NamedTuple
+
+import pymysql
+from pymysql.constants import CLIENT
+from pymysql.cursors import SSCursor
+
+LOCK_WAIT_S: Final = 5
+YEAR_S: Final = 365 * 24 * 3600
+SETTINGS: Final = (
+    "SET character_set_results = binary, sql_mode = '', time_zone = '+00:00', sql_log_bin = 0, "
+    f"sql_quote_show_create = 1, sql_select_limit = {2**64 - 1}, sql_big_selects = 1, "
+    f"wait_timeout = {YEAR_S}, net_write_timeout = 3600, lock_wait_timeout = {LOCK_WAIT_S} "
+    "/*M! , max_statement_time = 0, idle_transaction_timeout = 0, "
+    "idle_readonly_transaction_timeout = 0, system_versioning_asof = DEFAULT */ "
+    "/*!80000 , max_execution_time = 0, show_gipk_in_create_table_and_information_schema = 1 */"
+)
+"""MySQL skips the comments with M!, and MariaDB those with !80000."""
+QUOTED: Final = r"`(?:[^`]|``)+`"
+STRING: Final = r"'(?:[^'\\]|\\.|'')*+'"
+
+
+class DumpError(Exception):
+    def __init__(self, message: str, *, temporary: bool = False) -> None:
+        super().__init__(message)
+        self.temporary = temporary
+
+
+class Name(NamedTuple):
+    database: str
+    own: str
+
+    def __str__(self) -> str:
+        return f"{identifier(self.database)}.{identifier(self.own)}"
+
+
+@contextmanager
+def copying(subject: object) -> Iterator[None]:
+    """Names the subject in an error."""
+    try:
+        yield
+    except pymysql.Error as error:
+        locked = error.args[:1] in ((1205,), (1213,))
+        cause = f"another session holds a lock; try again later: {error}" if locked else error
+        raise DumpError(f"cannot copy {subject}: {cause}", temporary=locked) from None
+
+
+def decode(value: bytes) -> str:
+    return value.decode("utf-8", "surrogateescape")
+
+
+def encode(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def identifier(name: str) -> str:
+    return "`" + name.replace("`", "``") + "`"
+
+
+def unquoted(name: str) -> str:
+    return name[1:-1].replace("``", "`") if name[:1] in ("`", '"') else name
+
+
+def with_local_sequences(definition: str, database: str) -> str:
+    """The server qualifies every sequence, but a backup may be restored under another name."""
+    return re.sub(
+        rf"\b((?:next|last|set)val\(){re.escape(identifier(database))}\.", r"\1", definition
+    )
+
+
+def literal(text: str) -> str:
+    text = text.replace("\\", "\\\\").replace("'", "\\'").replace("\0", "\\0")
+    return "'" + text.replace("\n", "\\n").replace("\r", "\\r") + "'"
+
+
+class Session:
+    """Methods raise pymysql.Error."""
+
+    def __init__(self, login: dict[str, Any], mark: str) -> None:
+        self._mark = mark
+        password = os.environb.get(b"MYSQL_PWD", b"")
+        self._connection: Any = pymysql.connect(
+            **login, password=password, autocommit=True, use_unicode=False, read_timeout=3600
+        )
+        if login.get("ssl") and not self._connection.server_capabilities & CLIENT.SSL:
+            raise DumpError("the server offers no TLS")  # Older versions of PyMySQL continue.
+        self._connection.decoders = {}
+        self.mariadb: bool = "MariaDB" in self._connection.server_version
+        self.query(SETTINGS)
+
+    def stream(self, statement: str) -> Iterator[tuple[bytes | None, ...]]:
+        cursor = self._connection.cursor(SSCursor)
+        cursor.execute(encode(self._mark + statement))
+        return iter(cursor.fetchone, None)
+
+    def query(self, *statements: str) -> list[list[str]]:
+        """Returns the rows of the last statement, in which NULL is empty."""
+        for statement in statements:
+            rows = [[decode(value or b"") for value in row] for row in self.stream(statement)]
+        return rows
+
+    def close(self) -> None:
+        """Releases its locks."""
+        if self._connection.open:
+            self._connection.close()

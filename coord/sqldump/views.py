@@ -1,0 +1,165 @@
+"""Views, including broken ones, which use a table, column or function that no longer exists."""
+
+import re
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+import pymysql
+
+from coord.sqldump.session import (
+    QUOTED,
+    STRING,
+    DumpError,
+    Name,
+    Session,
+    copying,
+    identifier,
+    literal,
+    unquoted,
+    with_local_sequences,
+)
+
+BUILT_IN: Final = ("information_schema", "performance_schema", "sys")
+"""Databases that every server creates itself."""
+INVALID_VIEW: Final = "1356"
+NO_DEFINER: Final = "1449"
+TABLE: Final = rf"(?:from|join) \(*(?:({QUOTED})\.)?({QUOTED})"
+FUNCTION: Final = rf"(?:({QUOTED})\.)?({QUOTED})\("
+NO_REFERENCE: Final = (
+    rf"{STRING}|{QUOTED}|extract\(\w+ from|trim\((?:both|leading|trailing) .*? from"
+)
+NEEDS_REAL_TABLES: Final = re.compile(
+    r"\b((USE|FORCE|IGNORE) INDEX|FOR SYSTEM_TIME|PARTITION \(|collate "
+    r"|against |range between (?!unbounded preceding +and +(current|unbounded))"
+    r"|(next|last|set)val\()",
+    re.IGNORECASE,
+)
+DEFINER: Final = rf" DEFINER={QUOTED}(@(?:{QUOTED}|``))?"
+
+Use = Callable[[str], str]
+"""Returns the statement that selects a database."""
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    name: Name
+    text: str
+    charset: str
+    collation: str
+    broken: bool
+
+    def references(self, pattern: str) -> set[Name]:
+        found = re.findall(f"{pattern}|{NO_REFERENCE}", self.text)
+        return {Name(unquoted(db) or self.name.database, unquoted(own)) for db, own in found if own}
+
+    def create(self, *, with_definer: bool = True) -> str:
+        text = self.text if with_definer else re.sub(DEFINER, "", self.text, count=1)
+        text = with_local_sequences(text, self.name.database)
+        return (
+            f"SET character_set_client = {self.charset}, collation_connection = {self.collation};\n"
+            f"CREATE OR REPLACE{text.removeprefix('CREATE')};\nSET NAMES utf8mb4;\n"
+        )
+
+
+def read(session: Session, name: Name) -> View:
+    """SHOW CREATE misprints a view that it cannot resolve, such as its GROUP BY 1. The catalog has
+    every view, but with ? for the characters that utf8mb3 lacks."""
+    with copying(name):
+        try:
+            ((_, text, charset, collation),) = session.query(f"SHOW CREATE VIEW {name}")
+        except pymysql.OperationalError:  # For example, a function of it has lost its definer.
+            return _from_catalog(session, name, broken=True)
+        warnings = {code for _, code, _ in session.query("SHOW WARNINGS")}
+        if not warnings & {INVALID_VIEW, NO_DEFINER}:
+            return View(name, text, charset, collation, broken=False)
+        view = _from_catalog(session, name, broken=INVALID_VIEW in warnings)
+    if view.text.count("?") > text.count("?"):
+        raise DumpError(f"cannot read the broken view {name}: repair it or drop it")
+    return view
+
+
+def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
+    ((query, definer, security, check, collation, *algorithm),) = session.query(
+        "SELECT view_definition, definer, security_type, check_option, collation_connection "
+        "/*M! , algorithm */ FROM information_schema.views "
+        f"WHERE table_schema = {literal(name.database)} AND table_name = {literal(name.own)}"
+    )
+    if not query:
+        raise DumpError(f"cannot read the view {name}: repair it or drop it")
+    account = "@".join(identifier(part) for part in definer.rsplit("@", 1) if part)
+    text = (
+        f"CREATE ALGORITHM={''.join(algorithm) or 'UNDEFINED'} DEFINER={account} "
+        f"SQL SECURITY {security} VIEW {identifier(name.own)} AS {query}"
+    )
+    text += "" if check == "NONE" else f" WITH {check} CHECK OPTION"
+    view = View(name, text, "utf8mb4", collation, broken)
+    if any(one.database != name.database for one in view.references(TABLE)):
+        return view
+    own = re.escape(identifier(name.database))  # A backup may be restored under another name.
+    qualifier = rf"((?:from|join) \(*){own}\.|{own}\.(?={QUOTED}[.(])|({STRING}|{QUOTED})"
+    return replace(view, text=re.sub(qualifier, r"\1\2", text))
+
+
+def _in_order(views: list[View]) -> list[View]:
+    """Each view comes after those that it uses."""
+    left = {view.name: view for view in views}
+
+    def visit(name: Name) -> Iterator[View]:
+        if view := left.pop(name, None):
+            for used in sorted(view.references(TABLE)):
+                yield from visit(used)
+            yield view
+
+    return [one for view in views for one in visit(view.name)]
+
+
+def working(views: list[View], use: Use, definer_functions: list[Name]) -> Iterator[str]:
+    """No view can be built on a view or function whose definer is missing or lacks privileges, so
+    definers take effect afterwards."""
+    ordered = _in_order([view for view in views if not view.broken])
+    called = {name.own.lower() for view in ordered for name in view.references(FUNCTION)}
+    alter = [
+        f"{use(name.database)}ALTER FUNCTION {identifier(name.own)} SQL SECURITY"
+        for name in definer_functions
+        if name.own.lower() in called
+    ]
+    yield from (f"{one} INVOKER;\n" for one in alter)
+    yield from (use(view.name.database) + view.create(with_definer=False) for view in ordered)
+    yield from (use(view.name.database) + view.create() for view in reversed(ordered))
+    yield from (f"{one} DEFINER;\n" for one in alter)
+
+
+def _function(view: View, name: Name) -> str:
+    """A placeholder with as many parameters as the view passes."""
+    call = view.text.partition(f"{identifier(name.own)}(")[2]
+    count, depth = int(not call.startswith(")")), 1
+    for mark in re.findall(rf"{STRING}|{QUOTED}|[(),]", call):
+        count += mark == "," and depth == 1
+        if not (depth := depth + (mark == "(") - (mark == ")")):
+            break
+    parameters = ", ".join(f"p{n} TEXT" for n in range(count))
+    return f"({parameters}) RETURNS TEXT DETERMINISTIC RETURN NULL"
+
+
+def broken(views: list[View], use: Use, databases: Collection[str]) -> Iterator[str]:
+    """The server creates only valid views. So these statements run while the databases are empty,
+    and create placeholders for all that a view uses."""
+    for view in reversed(_in_order([view for view in views if view.broken])):
+        words = re.findall(rf"{STRING}|AS {QUOTED}|({QUOTED})", view.text)
+        names = {word.lower(): word for word in words if word}
+        columns = ", ".join(f"{one} TEXT" for one in names.values() if not one.endswith(" `"))
+        placeholders = [("TABLE", name, f"({columns})") for name in view.references(TABLE)]
+        placeholders += [
+            ("FUNCTION", name, _function(view, name)) for name in view.references(FUNCTION)
+        ]
+        if NEEDS_REAL_TABLES.search(re.sub(f"{STRING}|{QUOTED}", "", view.text)) or any(
+            name == view.name or name.database not in databases or name.database == "mysql"
+            for _, name, _ in placeholders
+        ):
+            raise DumpError(f"cannot copy the broken view {view.name}: repair it or drop it")
+        for kind, name, rest in placeholders:
+            yield f"{use(name.database)}CREATE {kind} {identifier(name.own)} {rest};\n"
+        yield use(view.name.database) + view.create()
+        for kind, name, _ in placeholders:
+            yield f"{use(name.database)}DROP {kind} {identifier(name.own)};\n"
