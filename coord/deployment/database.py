@@ -31,6 +31,29 @@ class Database:
     def execute(self, sql: str) -> None:
         self._run("sql", io.BytesIO(sql.encode()), io.BytesIO())
 
+    def is_primary(self) -> bool:
+        try:
+            self._run("probe", io.BytesIO(), io.BytesIO())
+        except HostError:
+            return False
+        return True
+
+    def run_script(self, script: IO[bytes], results: IO[bytes], *, as_tables: bool) -> str:
+        """Stops at the first error. Returns the server's notices."""
+        script.seek(0)
+        start = script.read(4000)
+        if start.startswith(b"PGDMP"):
+            raise ConfigError("this dump is not SQL: load it with `coordctl service restore`")
+        if self.kind != "postgres" and re.search(rb"(?m)^SET @@SESSION.SQL_LOG_BIN= ?0", start):
+            raise ConfigError(
+                "this dump would not reach the standbys: take it with --set-gtid-purged=OFF"
+            )
+        return self._run("session", script, results, "tables" if as_tables else "rows")
+
+    def open_prompt(self) -> int:
+        """Returns the client's exit status."""
+        return self._connection.run_in_terminal(self._command("session", "prompt"))
+
     def save(self, path: Path) -> None:
         """The file appears only when it is complete."""
         refuse_existing(path)
@@ -64,23 +87,33 @@ class Database:
                 f"{path} is not a whole file from `coordctl service backup` for {self.kind}"
             )
 
-    def restore(self, path: Path) -> None:
+    def restore(self, path: Path) -> str:
+        """Returns warnings."""
         try:
             with path.open("rb") as file:
-                self._run("restore", file, io.BytesIO())
-            if self.kind != "postgres":
+                warnings = self._run("restore", file, io.BytesIO())
+            if self.kind == "postgres":
+                warnings += self._run("replace_database", io.BytesIO(), io.BytesIO())
+            else:
                 self.execute(f"ALTER USER IF EXISTS `{self.name}` ACCOUNT UNLOCK")
         except HostError as error:
             state = "The database may be incomplete, and its user locked, until a restore succeeds."
             if self.kind == "postgres":
-                state = "The restore is one transaction, so no part of it takes effect alone."
+                state = "No part of a restore takes effect alone."
             raise HostError(f"{error.message}\n  {state}") from None
+        return warnings
 
-    def _run(self, action: str, source: IO[bytes], target: IO[bytes]) -> None:
+    def _run(self, action: str, source: IO[bytes], target: IO[bytes], *more: str) -> str:
+        what = "restore" if action == "replace_database" else action
+        return self._connection.stream(what, self._command(action, *more), source, target)
+
+    def _command(self, action: str, *more: str) -> list[str]:
         agent = self._agent
         table = tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[self.kind]
         user = (f"--reuid={agent.user}", f"--regid={agent.user}", "--init-groups", "--reset-env")
-        script = (files("coord.deployment") / "database.sh").read_text()
+        parts = ["postgres_restore.sh"] * (action in ("restore", "replace_database"))
+        folder = files("coord.deployment")
+        script = "".join((folder / part).read_text() for part in (*parts, "database.sh"))
         command = [
             "env",
             "--chdir=/etc/coord/agents",
@@ -94,4 +127,4 @@ class Database:
         ]
         command += [self.kind, agent.data, str(split_address(agent.address)[1])]
         command += [table.get("programs", ""), table.get("role", "coord"), table["password_file"]]
-        self._connection.stream(action, [*command, self.name], source, target)
+        return [*command, self.name, *more]

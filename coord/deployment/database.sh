@@ -3,6 +3,7 @@
 #
 # The arguments are a function below, the kind of server, the data directory, the port, the directory
 # of the programs or "", the agents' role, the file with its password, and the database's name.
+# Any others are the function's.
 set -euo pipefail
 action=$1 kind=$2 data=$3 port=$4 programs=$5 role=$6 name=$8
 read -r password < <(tr '\r' '\n' <"$7" | grep '[^[:space:]]')
@@ -11,9 +12,13 @@ if [[ $kind == postgres ]]; then
   PATH=${programs:-/usr/lib/postgresql/$(cat "$data/PG_VERSION")/bin}:$PATH
   PGHOST=$(sed -n 5p "$data/postmaster.pid")
   export PGHOST PGPORT=$port PGUSER=$role PGPASSWORD=$password PGDATABASE=$name
-  export PGOPTIONS='-c client_min_messages=error -c statement_timeout=0' PGTARGETSESSIONATTRS=primary
+  export PGTARGETSESSIONATTRS=primary PGOPTIONS='-c client_min_messages=error -c role=none'
+  for setting in {statement,lock,idle_session}_timeout default_transaction_read_only; do
+    PGOPTIONS+=" -c $setting=0"
+  done
   client=(psql --no-psqlrc --quiet --no-password --set ON_ERROR_STOP=1)
-  dump=(pg_dump --no-password --format=custom --no-subscriptions)
+  # A planned move does not wait for a session with the agents' name.
+  dump=(env PGAPPNAME=coord-agent pg_dump --no-password --format=custom --no-subscriptions)
 else
   PATH=${programs:-/usr/bin}:$PATH
   export MYSQL_PWD=$password
@@ -35,41 +40,33 @@ sql() {
   "${client[@]}" "$@"
 }
 
+# Succeeds on a running primary, even if the database is missing.
+probe() {
+  PGDATABASE=postgres sql <<<'SELECT 1'
+}
+
+# A person's statements. Results are `rows` of tab-separated values, or `tables`. With `prompt`,
+# the input is a terminal too.
+session() {
+  export LC_CTYPE=C.UTF-8 PGCLIENTENCODING=UTF8 PGOPTIONS='-c role=none'
+  export PSQL_HISTORY=/dev/null MYSQL_HISTFILE=/dev/null # It would keep passwords.
+  # After a switchover, a client that reconnected could write to a standby.
+  case $kind-$1 in
+    postgres-prompt) exec psql --no-psqlrc --no-password ;;
+    postgres-tables) sql --set QUIET=off --file=- ;;
+    postgres-rows) sql --no-align --tuples-only --field-separator=$'\t' --file=- ;;
+    *-prompt) exec "$kind" "${login[@]}" --skip-reconnect "$name" ;;
+    *-tables) sql --skip-reconnect --comments --table --column-names "$name" ;;
+    *-rows) sql --skip-reconnect --comments "$name" ;;
+  esac
+}
+
 backup() {
   "${dump[@]}"
 }
 
 restore() {
   if [[ $kind == postgres ]]; then restore_postgres; else restore_mysql; fi >/dev/null
-}
-
-# One transaction, which only pg_restore's last line commits. In a deadlock, the caller gives way.
-restore_postgres() {
-  sql --dbname postgres <<SQL
-SELECT format('CREATE DATABASE %I OWNER %s', '$name', coalesce(to_regrole('"$name"')::text, 'DEFAULT'))
-WHERE '$name' NOT IN (SELECT datname FROM pg_database) \gexec
-SQL
-  {
-    cat <<'SQL'
-BEGIN;
-SET deadlock_timeout = '10min';
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE datname = current_database() AND backend_type = 'client backend' AND usename <> user;
-SELECT format('DROP EXTENSION IF EXISTS %I CASCADE', extname) FROM pg_extension
-WHERE extname <> 'plpgsql' \gexec
-SELECT format('DROP EVENT TRIGGER %I', evtname) FROM pg_event_trigger
-UNION ALL SELECT format('DROP PUBLICATION %I', pubname) FROM pg_publication
-UNION ALL SELECT format('DROP FOREIGN DATA WRAPPER %I CASCADE', fdwname) FROM pg_foreign_data_wrapper
-UNION ALL SELECT format('DROP CAST IF EXISTS (%s AS %s) CASCADE', castsource::regtype, casttarget::regtype)
-FROM pg_cast WHERE oid >= 16384 AND castmethod <> 'f' \gexec
-SELECT format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace
-WHERE nspname !~ '^pg_|^information_schema$' \gexec
-SELECT lo_unlink(oid) FROM pg_largeobject_metadata;
-CREATE SCHEMA public AUTHORIZATION pg_database_owner;
-GRANT USAGE ON SCHEMA public TO PUBLIC;
-SQL
-    pg_restore --single-transaction --file=-
-  } | sql
 }
 
 # These servers commit each table, so the application's user is locked until all are there.
@@ -83,4 +80,4 @@ restore_mysql() {
   sql "$name"
 }
 
-"$action"
+"$action" "${@:9}"

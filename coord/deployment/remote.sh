@@ -262,7 +262,7 @@ run() {
 }
 
 # Runs a command on the given number of bytes, which follow the request. Each part of its output is
-# a reply with the status 256, so neither has to fit on the disk.
+# a reply with the status 256, so neither has to fit on the disk. The last reply has its messages.
 stream() {
   set +e -o pipefail
   # shellcheck disable=SC2016
@@ -275,13 +275,13 @@ stream() {
     echo "coord-deploy: reply 256 $(stat -c %s part)" && cat part && echo coord-deploy: ready' >&8
 }
 
-# The operation under way ends even if the connection is lost, and holds the lock until then.
+# Lasts as long as this script. The operation under way ends even if the connection is lost.
+lock() {
+  flock --wait 5 9
+}
+
 exec 9>/run/coord-deploy.lock
 chmod 600 /run/coord-deploy.lock
-if ! flock --wait 5 9; then
-  echo "another coordctl deploy is at work here, or deploy.toml lists this host twice" >&2
-  exit 1
-fi
 work=$(mktemp -d /var/tmp/coord-deploy.XXXXXX) || exit
 trap 'rm -rf "$work"' EXIT
 echo "coord-deploy: ready"
@@ -294,10 +294,11 @@ while read -r size; do
     set -e
     cd "$work/request"
     [[ ${arguments[0]} == stream ]] || exec 7<&- 8>&-
+    [[ ${arguments[0]} == lock ]] || exec 9>&-
     "${arguments[@]}"
-  ) 7<&0 8>&1 </dev/null >"$work/output" 2>"$work/errors" 9>&-
+  ) 7<&0 8>&1 </dev/null >"$work/output" 2>"$work/errors"
   status=$?
-  ((status == 0)) || tail -c 4000 "$work/errors" >>"$work/output"
+  [[ $status == 0 && ${arguments[0]} != stream ]] || tail -c 4000 "$work/errors" >>"$work/output"
   rm -rf "$work/request" "$work/tar"
   echo "coord-deploy: reply $status $(stat -c %s "$work/output")"
   cat "$work/output"

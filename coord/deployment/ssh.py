@@ -5,7 +5,9 @@ import re
 import shlex
 import subprocess
 import tarfile
+from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from importlib.resources import files
 from typing import IO
@@ -57,12 +59,11 @@ class HostError(CoordError):
 
 
 class Connection:
-    """Holds the host's deployment lock until it is closed."""
-
     def __init__(self, host: Host, ask_password: Callable[[str], str] | None) -> None:
         """`ask_password` gets a prompt. Without it nobody is asked anything, so the host's key must
         be known."""
         self.host = host
+        self._is_locked = False
         try:
             self._ssh = subprocess.Popen(
                 [*ssh_command(host.ssh, interactive=ask_password is not None), COMMAND],
@@ -95,6 +96,15 @@ class Connection:
         self._write(b"%d\n%s" % (len(script), script))
         self._read_until(READY)
 
+    def lock(self) -> None:
+        """Takes the host's deployment lock, until the connection is closed. Raises HostError."""
+        if not self._is_locked and self.try_call("lock")[0]:
+            raise HostError(
+                f"{self.host.name}: another coordctl deploy is at work here, or a restore, or "
+                f"deploy.toml lists this host twice"
+            )
+        self._is_locked = True
+
     def call(self, *arguments: str, payload: Mapping[str, bytes] | None = None) -> str:
         """Runs a function of remote.sh in a folder that has the payload's files, and returns its
         output. Raises HostError."""
@@ -115,21 +125,48 @@ class Connection:
 
     def stream(
         self, what: str, command: Sequence[str], source: IO[bytes], target: IO[bytes]
-    ) -> None:
-        """Runs a command with an input or an output of any size. Raises HostError."""
-        left = source.seek(0, io.SEEK_END)
+    ) -> str:
+        """Runs a command with an input and an output of any size, and returns the end of its
+        standard error. Raises HostError."""
+        size = source.seek(0, io.SEEK_END)
         source.seek(0)
-        self._request(("stream", str(left), *command), None)
-        while left:
-            if not (part := source.read(min(left, NOISE_MAX))):
-                raise HostError(f"the {what} failed, because its file has become shorter")
-            self._write(part)
-            left -= len(part)
-        while (reply := self._reply())[0] == MORE:
-            target.write(reply[1])
+        self._request(("stream", str(size), *command), None)
+        with ThreadPoolExecutor(1) as pool:  # The command may write before it has read everything.
+            sending = pool.submit(self._send, what, source, size)
+            try:
+                while (reply := self._reply())[0] == MORE:
+                    target.write(reply[1])
+            except BaseException:
+                self._ssh.terminate()
+                raise
+            finally:
+                sending.result()
+        messages = reply[1].decode(errors="replace")
         if reply[0]:
-            cause = last_lines(reply[1].decode(errors="replace"))
-            raise HostError(f"{self.host.name}: the {what} failed:\n{cause}")
+            raise HostError(f"{self.host.name}: the {what} failed:\n{last_lines(messages)}")
+        return messages
+
+    def _send(self, what: str, source: IO[bytes], left: int) -> None:
+        try:
+            while left and self._ssh.poll() is None:
+                if not (part := source.read(min(left, NOISE_MAX))):
+                    raise HostError(f"the {what} failed, because its file has become shorter")
+                self._write(part)
+                left -= len(part)
+        finally:
+            if left:
+                with suppress(OSError):
+                    self._input.close()
+
+    def run_in_terminal(self, command: Sequence[str]) -> int:
+        """Logs in again, runs a command as root on this terminal, and returns its exit status."""
+        encoded = b64encode(shlex.join(["exec", *command]).encode()).decode()
+        become_root = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
+        decode = f'eval "$(echo {encoded} | base64 -d)"'  # Login shells differ in their quoting.
+        line = shlex.join(["sh", "-c", become_root, "sh", "sh", "-c", decode])
+        ssh = ssh_command(self.host.ssh, interactive=True)
+        ssh[ssh.index("-T")] = "-t"
+        return subprocess.call([*ssh, line])
 
     def _request(self, arguments: Sequence[str], payload: Mapping[str, bytes] | None) -> None:
         members = {"arguments": "".join(f"{word}\0" for word in arguments).encode()}

@@ -1,5 +1,8 @@
 """`coordctl service`: the programs and databases of a cluster's directory."""
 
+import io
+import shutil
+import sys
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -182,21 +185,58 @@ def password(settings: CliSettings, name: str, account: str) -> None:
 
 @service.command()
 @click.argument("name")
+@click.argument("statements", required=False)
+@dbname_option
+def sql(settings: CliSettings, name: str, statements: str | None, dbname: str) -> None:
+    """Run SQL as the superuser on the primary of a service's database.
+
+    Without STATEMENTS, it reads them from standard input, or in a terminal opens the server's own
+    client. A script stops at its first error. In a pipe, results are tab-separated rows.
+
+    \b
+    Examples:
+      coordctl service sql orders
+      coordctl service sql orders 'CREATE EXTENSION postgres_fdw'
+    """
+    from tempfile import TemporaryFile
+
+    from coord.cli.rollout.databases import open_database
+    from coord.cli.rollout.site import Site
+
+    database = open_database(Site(settings), name, dbname, lock=False)
+    if statements is None and sys.stdin.isatty() and not settings.as_json:
+        raise click.exceptions.Exit(1 if database.open_prompt() else 0)
+    collected = io.BytesIO()
+    results = collected if settings.as_json else sys.stdout.buffer
+    with TemporaryFile() as script:
+        if statements is None:
+            shutil.copyfileobj(sys.stdin.buffer, script)
+        else:
+            script.write(statements.encode(errors="surrogateescape"))
+        notices = database.run_script(script, results, as_tables=results.isatty())
+    results.flush()
+    click.echo(notices, err=True, nl=False)
+    output = collected.getvalue().decode(errors="replace")
+    settings.show_result({"database": database.name, "output": output}, [])
+
+
+@service.command()
+@click.argument("name")
 @click.argument("file", type=PathType(regular=True, dir_okay=False))
 @dbname_option
 def backup(settings: CliSettings, name: str, file: Path, dbname: str) -> None:
     """Save a consistent dump of a service's database to a new file.
 
-    It holds one database, without the server's users.
+    It holds one database, without the server's users. If the primary moves, it begins again.
 
     \b
     Example:
       coordctl service backup orders monday.dump
     """
-    from coord.cli.rollout.databases import open_database
+    from coord.cli.rollout.databases import back_up
     from coord.cli.rollout.site import Site
 
-    (database := open_database(Site(settings), name, dbname)).save(file)
+    database = back_up(Site(settings), name, dbname, file)
     result = {"database": database.name, "file": str(file)}
     settings.show_result(result, [f"Saved the database {database.name} to {file}."])
 
@@ -233,6 +273,6 @@ def restore(
     if previous := None if discard else next(one for one in names if not one.exists()):
         click.echo(f"saving the present content to {previous}; --discard skips that", err=True)
         database.save(previous)
-    database.restore(file)
+    click.echo(database.restore(file), err=True, nl=False)
     result = {"database": database.name, "previous": str(previous or "")}
     settings.show_result(result, [f"Restored the database {database.name} from {file}."])

@@ -4,7 +4,9 @@ Each begins by deploying the directory as it is, so it continues where an earlie
 """
 
 import re
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
 
 import click
 
@@ -22,23 +24,55 @@ from coord.deployment.git import IGNORED
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import Host, Unit
 from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
+from coord.deployment.ssh import HostError
 from coord.deployment.survey import ask
 from coord.errors import ConfigError, NotFound, Unavailable
 from coord.system import SystemRandomSource
 
+BACKUP_RETRIES = 3
 REPLAY_S = 3.0
 """Until the standbys have reported that they still follow."""
 
 
-def open_database(site: Site, service: str, name: str = "") -> Database:
+def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> Database:
     """On the service's primary."""
     agents = _agents(site, service)
     with closing(HealthGate(site.settings)) as gate:
         gate.begin(())
         for host, unit in agents.items():
             if gate.member((service, unit.member)).slots:
-                return Database(site.connect(host), unit, name)
+                return Database(site.connect(host, lock=lock), unit, name)
     raise Unavailable(f"{service} has no primary" if gate.status else gate.why_unknown)
+
+
+def back_up(site: Site, service: str, name: str, file: Path) -> Database:
+    """Neither a deployment nor a move waits for it, so it begins again if its server stops."""
+    database = open_database(site, service, name, lock=False)
+    for _ in range(BACKUP_RETRIES):
+        was_primary = database.is_primary()
+        try:
+            database.save(file)
+        except HostError as error:
+            if not was_primary or database.is_primary():
+                raise
+            click.echo(f"{error.message}\nbeginning again when {service} has a primary", err=True)
+            database = _wait_for_primary(site, service, name)
+        else:
+            return database
+    database.save(file)
+    return database
+
+
+def _wait_for_primary(site: Site, service: str, name: str) -> Database:
+    def problems() -> Iterator[str]:
+        with suppress(Unavailable):
+            if open_database(site, service, name, lock=False).is_primary():
+                return
+        yield f"{service} has no primary"
+
+    with closing(HealthGate(site.settings)) as gate:
+        gate.wait(problems)
+    return open_database(site, service, name, lock=False)
 
 
 def secure_service(site: Site, name: str, *, yes: bool) -> None:

@@ -36,12 +36,15 @@ class Site:
             _check_router_options(unit)
         return deployment
 
-    def connect(self, host: Host) -> Connection:
+    def connect(self, host: Host, *, lock: bool = True) -> Connection:
+        """`lock` keeps other commands from changing the host until this one ends."""
         if host.ssh not in self._connections:
             click.echo(f"checking {host.name} ({printable(host.ssh)})", err=True)
             connection = Connection(host, _ask_password if sys.stdin.isatty() else None)
             self._context.call_on_close(connection.close)
             self._connections[host.ssh] = connection
+        if lock:
+            self._connections[host.ssh].lock()
         return self._connections[host.ssh]
 
     def survey(self, hosts: list[Host]) -> tuple[dict[Host, Survey], list[str]]:
