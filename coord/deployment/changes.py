@@ -114,6 +114,9 @@ class HostChanges:
                 raise HostError(f"{error.message}{self.log(unit)}{undone}") from None
         elif unit.kind == "node" and step.running and step.action is Action.RELOAD:
             self.systemctl("reload", unit)
+        has_drop_in = any(path.startswith("/etc/systemd/") for path in paths)
+        if has_drop_in and step.verb not in ("start", "restart"):
+            self._run("systemctl", "daemon-reload")
         if step.enable:
             self.systemctl("enable", unit)
 

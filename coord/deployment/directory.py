@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from coord.config import Config
@@ -40,7 +41,8 @@ def load(directory: Path) -> Deployment:
         folder = ServiceFolder(directory, config, service, guard)
         for host in service.hosts:
             with _collect(errors):
-                units[host] += folder.units(host)
+                ports = [port for one in units[host] if one.kind == "node" for port in one.ports]
+                units[host] += [_deny_ports(unit, ports) for unit in folder.units(host)]
         for ip in folder.virtual_ips:
             if (owner := owners.setdefault(ip, service.name)) != service.name:
                 errors.append(f"the virtual IP {ip} of {service.name} already belongs to {owner}")
@@ -104,6 +106,17 @@ def _node_unit(directory: Path, config: Config, node: NodeConfig, guard: keys.Ke
     )
     ports = dict.fromkeys(node.listen_address(port)[1] for port in node.ports)
     return Unit("node", node.name, tuple(files), ports=tuple(ports), address=node.api)
+
+
+def _deny_ports(unit: Unit, ports: list[int]) -> Unit:
+    """A database's key passes for that of its host's node. systemd applies these rules to a running
+    unit, but only if it finds libbpf. They name no protocol, because `tcp` leaves out MPTCP."""
+    lines = ["# The ports of this host's node.", "[Service]"]
+    lines += [f"SocketBindDeny={port}" for port in ports]
+    path = f"/etc/systemd/system/{unit.name}.d/coord-node-ports.conf"
+    file = File(path, "".join(f"{line}\n" for line in lines).encode(), 0o644, "root")
+    packages = ("libbpf1",) if ports and unit.data else ()
+    return replace(unit, files=(*unit.files, file), packages=unit.packages + packages)
 
 
 def _conflicts(hosts: tuple[Host, ...]) -> Iterator[str]:

@@ -11,6 +11,8 @@ class Records(dict):
     def call(self, function, *arguments, payload=None):
         if function == "record":
             self[arguments[0]] = arguments[1]
+        elif function == "run":
+            self.setdefault("commands", []).append(" ".join(arguments))
 
 
 def test_a_router_leaves_nothing_pending_for_the_agent_whose_files_it_shares():
@@ -24,3 +26,11 @@ def test_a_router_leaves_nothing_pending_for_the_agent_whose_files_it_shares():
         host.restart(step)
         host.finish(step)
     assert records["pending/coord-agent@db.service"] == ""
+
+
+def test_systemd_reads_a_drop_in_that_needs_no_restart():
+    file = File("/etc/systemd/system/coord-router@db.service.d/coord-node-ports.conf", b"")
+    step, records = Step(Unit("router", "db", (file,)), True, Action.NONE, []), Records()
+    step.write = [file]
+    HostChanges(records, HostPlan(Host("n1", "n1", ()), steps=[step]), None, {}).apply(step)
+    assert records["commands"] == ["systemctl daemon-reload"]

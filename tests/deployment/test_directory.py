@@ -233,7 +233,7 @@ def test_a_router_gets_the_services_protocol_and_pools_only_by_choice(shop, argu
 def test_a_read_port_is_shown_and_may_be_privileged(shop):
     output = coordctl(shop, "service add x --database mariadb --router 9001 --read-router 307")
     assert "only read connect to any of 10.0.0.1:307, 10.0.0.2:307." in output
-    assert b"CAP_NET_BIND_SERVICE" in load(shop).hosts[0].units[-1].files[-1].content
+    assert b"CAP_NET_BIND_SERVICE" in load(shop).hosts[0].units[-1].files[-2].content
 
 
 def test_units_say_what_a_host_needs(shop):
@@ -242,8 +242,9 @@ def test_units_say_what_a_host_needs(shop):
     assert (node.name, node.ports) == ("coordd@n1.service", (7001, 7101, 7201))
     assert (web.member, web.programs, web.ports) == ("n1", ("gateway",), (8000,))
     assert "iputils-arping" in web.packages
-    assert (db.database, db.packages, db.user) == ("postgres", ("postgresql",), "coord-db")
-    assert (mysql.packages, mysql.programs) == ((), ("mysqld", "mysqladmin"))
+    assert (db.database, db.user) == ("postgres", "coord-db")
+    assert db.packages == ("postgresql", "libbpf1")
+    assert (mysql.packages, mysql.programs) == (("libbpf1",), ("mysqld", "mysqladmin"))
     assert (router.database, router.ports) == ("postgres", (6432,))
     assert {"haproxy", "pgbouncer"} <= set(router.packages)
     assert (reader.name, reader.ports) == ("coord-router@db.read.service", (6433,))
@@ -251,11 +252,23 @@ def test_units_say_what_a_host_needs(shop):
     assert {file.path for file in set(reader.files) - set(router.files)} == {
         "/etc/coord/routers/db.read.env",
         "/etc/systemd/system/coord-router@db.read.service.d/service.conf",
+        "/etc/systemd/system/coord-router@db.read.service.d/coord-node-ports.conf",
     }
     drop_ins = {file.path: file for file in web.files if file.needs == "restart"}
     folder = "/etc/systemd/system/coord-agent@web.service.d"
     assert set(drop_ins) == {f"{folder}/service.conf", f"{folder}/virtual-ip.conf"}
     assert {(file.mode, file.group) for file in drop_ins.values()} == {(0o644, "root")}
+
+
+def test_no_service_may_bind_a_port_of_the_node(shop):
+    edit(shop / "cluster.toml", "10.0.0.1:7201", "10.0.0.1:7300")
+    node, *others = load(shop).hosts[0].units
+    assert not any(b"SocketBindDeny" in file.content for file in node.files)
+    for unit in others:
+        path = f"/etc/systemd/system/{unit.name}.d/coord-node-ports.conf"
+        (file,) = (file for file in unit.files if file.path == path)
+        assert re.findall(rb"\nSocketBindDeny=(.*)", file.content) == [b"7001", b"7101", b"7300"]
+        assert file.needs == "reload"
 
 
 def test_a_host_gets_only_its_own_keys_and_each_has_one_reader(shop):
