@@ -118,6 +118,8 @@ class DatabaseCode:
 
     WOULD_NOT_START = Code("The configuration has an error, so `coordctl restart` refuses.")
     SERVER_CERTIFICATE_EXPIRES = Code("The server's certificate or CA is near or past its end.")
+    UPDATE_NOT_IN_USE = Code("The server's package was updated, but the old version still runs.")
+    SERVER_FILES_REPLACED = Code("PostgreSQL loads another version's libraries. Restart it now.")
     WAL_ARCHIVING_FAILS = Code("PostgreSQL's archive command fails.")
     WAL_ARCHIVING_STALLED = Code("PostgreSQL's archive command hangs, or is not set.")
     WAL_MISSING = Code("No running member has some WAL that the archive may lack.")
@@ -147,6 +149,7 @@ class RouterCode:
 
     ROUTER_HOLDING = Code("The router holds callers although a member serves.")
     ROUTER_CERTIFICATE_UNUSABLE = Code("The router cannot use its new certificate files.")
+    PROXY_REPLACED = Code("HAProxy or PgBouncer was updated, but the old version still runs.")
     TARGET_UNUSABLE = Code("The router cannot resolve a member's address, or check its logins.")
     TARGET_UNREACHABLE = Code("The proxy cannot connect to a member.")
     LOGIN_RULES_DENIED = Code("The router may not read a member's login rules, so refuses it.")

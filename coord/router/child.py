@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Self
 
+from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import ConfigError
 
 SYSTEM_PATH: Final = ("/usr/local/sbin", "/usr/sbin")
@@ -34,11 +35,21 @@ def find_program(name: str) -> str:
     )
 
 
+def _inode(path: str) -> int | None:
+    with suppress(OSError):
+        return os.stat(path).st_ino
+    return None
+
+
 class Child:
     """A process that the kernel kills when the router ends, so that no proxy runs unsteered."""
 
-    def __init__(self, process: asyncio.subprocess.Process, on_line: Callable[[str], None]) -> None:
+    def __init__(
+        self, process: asyncio.subprocess.Process, program: str, on_line: Callable[[str], None]
+    ) -> None:
         self._process = process
+        self._program = program
+        self._started_from = _inode(program)
         self._lines: deque[str] = deque(maxlen=LINES_KEPT)
         self._ended = asyncio.create_task(self._read_output(on_line))
 
@@ -82,7 +93,7 @@ class Child:
             process_group=0,  # Ctrl-C reaches only the router, which stops the proxy in order.
             preexec_fn=prepare,
         )
-        return cls(process, on_line)
+        return cls(process, command[0], on_line)
 
     @property
     def pid(self) -> int:
@@ -91,6 +102,12 @@ class Child:
     @property
     def running(self) -> bool:
         return self._process.returncode is None
+
+    def warnings(self) -> list[StatusWarning]:
+        if _inode(self._program) == self._started_from:
+            return []
+        summary = f"{self._program} was replaced, but the old version still runs"
+        return [RouterCode.PROXY_REPLACED(summary, "; restart the routers, one at a time")]
 
     def send_signal(self, number: int) -> None:
         with suppress(ProcessLookupError):

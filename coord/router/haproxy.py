@@ -238,7 +238,7 @@ class HAProxy:
         warnings = list(map(RouterCode.TARGET_UNREACHABLE, unreachable))
         if self._certificate_problem:
             warnings.append(RouterCode.ROUTER_CERTIFICATE_UNUSABLE(self._certificate_problem))
-        return warnings
+        return warnings + (self._child.warnings() if self._child else [])
 
     async def wait(self) -> str:
         while True:

@@ -191,6 +191,7 @@ class PgBouncer:
             *(code(text) for code, text in self._problems.items()),
             *map(RouterCode.POOL_PARAMETER_UNTRACKED, self._configuration.warnings),
             *self._haproxy.warnings(),
+            *(self._child.warnings() if self._child else ()),
         ]
 
     async def wait(self) -> str:

@@ -174,6 +174,8 @@ def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:
     """Whether this member would be granted a slot, and is fit to serve it."""
     if member.state != "live" or member.ineligible or member.unfit or member.lock:
         return False
+    if any(one.code == DatabaseCode.SERVER_FILES_REPLACED.name for one in member.warning_details):
+        return False  # It replicates only until it has to connect again.
     # Older nodes do not set `ineligible`.
     if member.nofailover or member.drained or member.health == types_pb2.HEALTH_FAILED:
         return False

@@ -193,5 +193,7 @@ def test_a_replaced_binary_is_pending_until_the_restart(cluster):
     shutil.copy(original, programs / "new")
     (programs / "new").replace(programs / "mariadbd")
     expect_pending(a, **{"server binary": ("", "")})
+    assert cluster.warning("update_not_in_use")
     restart_server(a)
     expect_pending(a)
+    assert not cluster.warning("update_not_in_use")

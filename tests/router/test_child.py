@@ -1,5 +1,8 @@
 """A proxy's process."""
 
+import shutil
+import signal
+
 from coord.router.child import Child
 
 
@@ -10,3 +13,14 @@ async def test_a_proxy_cannot_notify_systemd(tmp_path, monkeypatch):
     command = ("sh", "-c", 'echo "$KEPT$NOTIFY_SOCKET"')
     await (await Child.start(command, tmp_path, on_line=lines.append)).wait()
     assert lines == ["kept"]
+
+
+async def test_a_replaced_program_is_reported(tmp_path):
+    program = shutil.copy(shutil.which("sleep"), tmp_path)
+    child = await Child.start((program, "600"), tmp_path)
+    try:
+        assert not child.warnings()
+        shutil.move(shutil.copy2(program, tmp_path / "new"), program)
+        assert [one.code for one in child.warnings()] == ["proxy_replaced"]
+    finally:
+        await child.stop(signal.SIGKILL, 10)

@@ -8,12 +8,13 @@ import shutil
 import signal
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
+from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.redaction import name_of
 from coord.agent.settings import (
     About,
@@ -101,6 +102,8 @@ def read_member(
             "has no program to notify: with run = 'primary', nothing runs on a standby",
         )
     state, socket = paths
+    if isinstance(database, Postgres):
+        database = replace(database, state=state)
     return MemberConfig(
         member=_read_identity(table, address, connection, required=bool(program.command)),
         program=program,

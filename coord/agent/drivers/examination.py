@@ -4,6 +4,7 @@ import asyncio
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Final
 
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage.layout import Layout, work_directories
@@ -12,6 +13,12 @@ from coord.api.v1.types_pb2 import LoginRules, PendingSetting
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.system import SystemClock
 from coord.tls.expiry import file_warnings
+
+SERVER_BINARY: Final = PendingSetting(name="server binary")
+UPDATE_NOT_IN_USE: Final = DatabaseCode.UPDATE_NOT_IN_USE(
+    "an update of its server is installed, but not in use",
+    "; when all hosts have it, run: coordctl restart GROUP --pending",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +77,7 @@ def replaced_binary(binary: Path, pid: int, written_at_start: Path) -> list[Pend
         replaced = running.endswith(" (deleted)") or (
             running != os.path.realpath(binary) and not _is_script(binary)
         )
-    return [PendingSetting(name="server binary")] if replaced else []
+    return [SERVER_BINARY] if replaced else []
 
 
 def _is_script(file: Path) -> bool:

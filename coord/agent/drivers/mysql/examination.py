@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.agent.drivers.examination import (
+    SERVER_BINARY,
+    UPDATE_NOT_IN_USE,
     Examination,
     agent_settings,
     certificate_warnings,
@@ -115,6 +117,8 @@ class Examiner:
             return Examination(settings=settings, warnings=warnings)
         were_persisted = {canonical(row["name"]) for rows in started for row in rows}
         pending = await asyncio.to_thread(self._pending, applied, running, were_persisted)
+        if SERVER_BINARY in pending:
+            warnings += (UPDATE_NOT_IN_USE,)
         return Examination(pending=pending, settings=settings, warnings=warnings)
 
     def _read_option_files(self) -> None:

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final, assert_never
 
 from coord.agent.actions import RoleChange
@@ -38,6 +39,7 @@ from coord.agent.drivers.postgres.examination import Examiner
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
 from coord.agent.drivers.postgres.primary import PrimaryMonitor
+from coord.agent.drivers.postgres.program_copy import ProgramCopy
 from coord.agent.drivers.postgres.promotion import await_promotion, exchange_wal
 from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
 from coord.agent.drivers.postgres.server import PID_FILE, Server
@@ -106,7 +108,10 @@ class PostgresDriver(DatabaseDriver):
         self._archive = ArchiveMonitor(self._context)
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
-        self._examiner = Examiner(server)
+        self._programs = ProgramCopy(settings)
+        self._executable: Path | None = None
+        """What `prepare` has chosen for the next start."""
+        self._examiner = Examiner(server, self._programs)
         self._runner = StartRunner(RULES)
         self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
         self._problem = ""
@@ -178,7 +183,7 @@ class PostgresDriver(DatabaseDriver):
         return self._recovery.steps
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
-        return self._server.command()
+        return self._server.command(self._executable)
 
     def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._hooks.cleanup_command(role_context)
@@ -210,6 +215,7 @@ class PostgresDriver(DatabaseDriver):
         except StorageError as error:
             self._problem = error.message
             raise RetryLater(error.message) from None
+        self._executable = await asyncio.to_thread(self._programs.renew)
         self._problem = ""
         await self._require_port(self._server.settings)  # A clone may have taken hours.
 

@@ -10,9 +10,12 @@ import os
 from collections.abc import Mapping
 from dataclasses import replace
 from hashlib import sha256
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from coord.agent.drivers.examination import (
+    SERVER_BINARY,
+    UPDATE_NOT_IN_USE,
     Examination,
     agent_settings,
     certificate_warnings,
@@ -22,6 +25,7 @@ from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres.conf_syntax import to_int
 from coord.agent.drivers.postgres.configuration import AUTH_FILES
 from coord.agent.drivers.postgres.logins import LoginReader
+from coord.agent.drivers.postgres.program_copy import ProgramCopy
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import SqlSession
 from coord.agent.drivers.postgres.slots import MEMBER_SLOT
@@ -32,7 +36,7 @@ from coord.api.v1.types_pb2 import (
     RESTART_ORDER_STANDBYS_FIRST,
     PendingSetting,
 )
-from coord.core.warnings import DatabaseCode
+from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.wire.diagnostics import WOULD_NOT_START
 
 COMPARED: Final = (
@@ -93,8 +97,9 @@ class Parameter(NamedTuple):
 
 
 class Examiner:
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, programs: ProgramCopy) -> None:
         self._server = server
+        self._programs = programs
         self._session = SqlSession(server)
         self._logins = LoginReader(self._session)
         self._unlogged = UnloggedTables(server.data)
@@ -103,11 +108,31 @@ class Examiner:
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""
+        update = await asyncio.to_thread(self._check_programs)
         lines = [Line(*row) for row in await self._session.query(FILES)]
         running = {row[0].lower(): Parameter(*row) for row in await self._session.query(PARAMETERS)}
         rules = await self._session.query(RULES)
         found = await asyncio.to_thread(self._examine, lines, running, rules)
+        if update:
+            pending = None if found.pending is None else (*found.pending, SERVER_BINARY)
+            found = replace(found, pending=pending, warnings=(*found.warnings, update))
         return replace(found, logins=await self._logins.read(), resources=await self._resources())
+
+    def _check_programs(self) -> StatusWarning | None:
+        if self._programs.in_use():
+            return UPDATE_NOT_IN_USE if self._programs.follow_installation() else None
+        data, binary = self._server.data, self._server.settings.program("postgres")
+        pid, options = int((data / PID_FILE).read_bytes().split()[0]), data / "postmaster.opts"
+        if not replaced_binary(binary, pid, options):
+            return None
+        started = Path(os.fsdecode(options.read_bytes().partition(b' "')[0]))
+        if started.exists() and not replaced_binary(started, pid, options):
+            return UPDATE_NOT_IN_USE  # The new version has a directory of its own.
+        return DatabaseCode.SERVER_FILES_REPLACED(
+            "an update has replaced the files of its running server",
+            ", so triggers, extensions and replication after a failover can fail; run now: "
+            "coordctl restart GROUP --pending",
+        )
 
     async def _resources(self) -> tuple[str, ...]:
         slots = await self._session.query(SLOTS)
@@ -152,9 +177,6 @@ class Examiner:
                 new_value = _next_value(one, last.get(name), overrides.get(name))
                 if new_value is not None:
                     pending.append(_changed(one, new_value))
-        pid = int((server.data / PID_FILE).read_bytes().split()[0])
-        binary = server.settings.program("postgres")
-        pending += replaced_binary(binary, pid, server.data / "postmaster.opts")
         cert = running["ssl_cert_file"].value if running["ssl"].value == "on" else ""
         warnings = certificate_warnings(server.data, cert, running["ssl_ca_file"].value)
         return Examination(pending=tuple(pending), settings=settings, warnings=warnings)

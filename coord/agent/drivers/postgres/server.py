@@ -248,8 +248,8 @@ class Server:
 
     # ---- the process ----
 
-    def command(self) -> tuple[str, ...]:
-        argv = [str(self.settings.program("postgres")), "-D", str(self.data)]
+    def command(self, executable: Path | None = None) -> tuple[str, ...]:
+        argv = [str(executable or self.settings.program("postgres")), "-D", str(self.data)]
         for name, value in self.configuration.command_line().items():
             argv += ("-c", f"{name}={value}")
         # The WAL receiver would prefer PGPASSWORD to the password file.

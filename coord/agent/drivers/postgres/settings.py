@@ -42,6 +42,8 @@ class Postgres(Database):
     other_replication_password: str = ""
     match_version: bool = False
     """`programs` was not configured, so the data directory's version selects the binaries."""
+    state: Path | None = None
+    """The member's state directory."""
 
     @property
     def parameters(self) -> dict[str, str]:

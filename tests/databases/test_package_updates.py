@@ -1,0 +1,85 @@
+"""PostgreSQL's package is updated while a group runs."""
+
+import os
+import re
+import shutil
+
+import pytest
+
+from tools.harness.databases import wait_for
+from tools.harness.servers import GROUP
+
+pytestmark = [pytest.mark.slow, pytest.mark.any_version]
+
+
+@pytest.fixture
+def installed(cluster):
+    """The directories of the libraries and extensions in an installation that a test may change."""
+    if not re.fullmatch(r"/usr/lib/postgresql/\d+/bin", str(cluster.bin)):
+        pytest.skip("needs Debian's package")
+    lib, share = (f"usr/{top}/postgresql/{cluster.bin.parent.name}" for top in ("lib", "share"))
+    for path in (lib, share):
+        skipped = shutil.ignore_patterns("bitcode", "man")
+        shutil.copytree(f"/{path}", cluster.dir / path, symlinks=True, ignore=skipped)
+    cluster.settings["programs"] = cluster.dir / lib / "bin"
+    return cluster.dir / lib / "lib", cluster.dir / share / "extension"
+
+
+def update(libraries):
+    """No library of the new version fits the old server."""
+    server = libraries.parent / "bin/postgres"
+    shutil.move(shutil.copy(server, libraries / "new"), server)
+    for name in ("plpgsql.so", "libpqwalreceiver.so"):
+        (libraries / name).unlink()
+        (libraries / name).write_text("another version")
+
+
+@pytest.mark.databases("postgres")
+def test_a_server_keeps_its_files_and_gets_new_extensions(cluster, installed):
+    a, later = cluster.a, cluster.mkdir("later")
+    extension = [file for folder in installed for file in folder.glob("citext*")]
+    for file in extension:
+        file.rename(later / file.name)
+    cluster.bootstrap(a)
+    update(installed[0])
+    a.sql("DO 'BEGIN END'")
+    wait_for(lambda: cluster.warning("update_not_in_use"))
+    a.reload()
+    for file in extension:
+        (later / file.name).rename(file)
+    wait_for(lambda: a.sql("CREATE EXTENSION citext", "SELECT 'a'::citext = 'A'") == [(True,)])
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_failover_and_a_restart_after_an_update(cluster, installed):
+    cluster.synchronous = "strict"
+    cluster.bootstrap(*cluster.hosts)
+    update(installed[0])
+    cluster.a.crash()
+    wait_for(lambda: cluster.b.writable() or cluster.c.writable())
+    wait_for(lambda: cluster.b.replicating() or cluster.c.replicating())
+    cluster.primary().insert()
+    for name in ("plpgsql.so", "libpqwalreceiver.so"):
+        shutil.copy(cluster.bin.parent / "lib" / name, installed[0])
+    cluster.a.start()
+    for host in set(cluster.hosts) - {primary := cluster.primary()}:
+        cluster.wait_for_standby(host, primary)
+    assert cluster.warning("update_not_in_use")
+    wait_for(lambda: cluster.coordctl("restart", GROUP, "--pending", "--yes").returncode == 0)
+    wait_for(lambda: not cluster.warning("update_not_in_use"))
+
+
+@pytest.mark.databases(matrix=["postgres"])
+@pytest.mark.skipif(os.geteuid() != 0, reason="blocks the place where root puts the copy")
+def test_a_server_without_a_copy_runs_and_warns_of_an_update(cluster, installed):
+    cluster.synchronous = "strict"
+    for host in cluster.hosts:
+        host.data.with_suffix(".programs").touch()
+    cluster.bootstrap(*cluster.hosts)
+    assert not cluster.warning("server_files_replaced")
+    update(installed[0])
+    wait_for(lambda: cluster.warning("server_files_replaced"))
+    wait_for(lambda: " 0 of 2 " in cluster.status())
+    cluster.a.crash()
+    wait_for(lambda: cluster.b.writable() or cluster.c.writable())
+    wait_for(lambda: "does not replicate" in cluster.warning("member_unfit"))
