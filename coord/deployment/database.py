@@ -8,13 +8,26 @@ from importlib.resources import files
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import IO
+from zipfile import ZipFile
 
+from coord import sqldump
 from coord.deployment.edits import refuse_existing
 from coord.deployment.model import Unit
 from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
+
+
+def _dump_program() -> IO[bytes]:
+    content = io.BytesIO()
+    with ZipFile(content, "w") as archive:
+        archive.writestr("coord/__init__.py", "")
+        for file in files(sqldump).iterdir():
+            if file.name.endswith(".py"):
+                archive.writestr(f"coord/sqldump/{file.name}", file.read_bytes())
+    content.seek(0)
+    return content
 
 
 class Database:
@@ -62,7 +75,11 @@ class Database:
                 dir=path.parent, prefix=".", suffix=".dump", delete=False
             ) as draft:
                 try:
-                    self._run("backup", io.BytesIO(), draft)
+                    self._run(
+                        "backup",
+                        io.BytesIO() if self.kind == "postgres" else _dump_program(),
+                        draft,
+                    )
                     draft.flush()
                     os.fsync(draft)
                     os.rename(draft.name, path)
@@ -79,8 +96,9 @@ class Database:
             start = file.read(4000)
             file.seek(max(0, path.stat().st_size - 200))
             # Other dumps may write to further databases, or bypass replication.
-            is_whole = b"\n-- Dump completed" in file.read() and not re.search(
-                rb"\nUSE |SQL_LOG_BIN", start
+            is_whole = b"\n-- Dump completed" in file.read() and (
+                start.startswith(sqldump.FIRST_LINE.encode())
+                or not re.search(rb"\nUSE |SQL_LOG_BIN", start)
             )
         if not (start.startswith(b"PGDMP") if self.kind == "postgres" else is_whole):
             raise ConfigError(

@@ -26,9 +26,7 @@ else
   login+=(--default-character-set=utf8mb4)
   [[ $kind == mysql ]] || login+=(--skip-ssl)
   client=("$kind" "${login[@]}" --batch --skip-column-names --binary-mode)
-  dump=(mariadb-dump "${login[@]}")
-  [[ $kind == mariadb ]] || dump=(mysqldump "${login[@]}" --set-gtid-purged=OFF)
-  dump+=(--single-transaction --routines --events --hex-blob "$name")
+  dump=(dump_mysql)
   # The agents' account could write to a standby.
   if [[ $("${client[@]}" -e 'SELECT @@read_only + 0' </dev/null) != 0 ]]; then
     echo "this server is not the primary" >&2
@@ -65,19 +63,31 @@ backup() {
   "${dump[@]}"
 }
 
+# The input is a ZIP archive of the package coord.sqldump.
+dump_mysql() {
+  archive=$(mktemp)
+  trap 'rm "$archive"' EXIT
+  cat >"$archive"
+  local who="\"user\": \"$role\", \"program_name\": \"coord-agent\""
+  PYTHONPATH=$archive /opt/coord/bin/python -P -m coord.sqldump \
+    "{$who, \"unix_socket\": \"$data/server.sock\", \"ssl_disabled\": true}" "$name"
+}
+
 restore() {
   if [[ $kind == postgres ]]; then restore_postgres; else restore_mysql; fi >/dev/null
 }
 
 # These servers commit each table, so the application's user is locked until all are there.
 restore_mysql() {
-  local create
+  local create limit
   create=$(sql <<<"CREATE DATABASE IF NOT EXISTS \`$name\`; SHOW CREATE DATABASE \`$name\`" | cut -f 2)
   sql <<<"ALTER USER IF EXISTS \`$name\` ACCOUNT LOCK"
   sql <<<"SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
     WHERE '$name' IN (user, db) AND id != CONNECTION_ID()" | sql --force 2>/dev/null || true
-  sql <<<"DROP DATABASE \`$name\`; $create"
-  sql "$name"
+  sql <<<"SET foreign_key_checks = 0; DROP DATABASE \`$name\`; $create"
+  # A row is longer as SQL. A session keeps the limit that was in force at its login.
+  limit=$(sql <<<'SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1 << 30')
+  sql --comments --skip-reconnect "--init-command=SET GLOBAL max_allowed_packet = $limit" "$name"
 }
 
 "$action" "${@:9}"

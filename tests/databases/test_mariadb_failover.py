@@ -42,8 +42,8 @@ async def test_a_failed_clone_is_retried() -> None:
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        # A view without its table makes the dump fail.
-        pair.query(first, "CREATE VIEW shop.broken AS SELECT * FROM shop.payments")
+        # The dump refuses a broken view that also uses a system table.
+        pair.query(first, "CREATE VIEW shop.broken AS SELECT 1 FROM shop.payments, mysql.db")
         pair.query(first, "RENAME TABLE shop.payments TO shop.paid")
         await pair.kill_host(second)
         shutil.rmtree(pair.folder / second / "data")

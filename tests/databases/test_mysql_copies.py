@@ -1,0 +1,198 @@
+"""Clones and backups of MariaDB and MySQL are exact, or name what they cannot keep."""
+
+import itertools
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+from types import SimpleNamespace
+
+import pytest
+
+from coord.deployment.database import Database
+from coord.deployment.ssh import HostError
+from tests.support.databases import awkward_mysql
+from tests.support.databases.awkward_mysql import content
+from tools.harness.databases import SQL_ERRORS, wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb"])]
+
+
+def service_database(host, name):
+    """Runs the host's side of `coordctl service` here, without ssh and a change of user."""
+
+    def stream(what, command, source, target):
+        words = command[command.index("bash") :]
+        words = [word.replace("/opt/coord/bin/python", sys.executable) for word in words]
+        done = subprocess.run(words, input=source.read(), capture_output=True, cwd=host.home)
+        if done.returncode:
+            raise HostError(done.stderr.decode(errors="replace")[-2000:])
+        target.write(done.stdout)
+        return ""
+
+    agent = SimpleNamespace(
+        database=host.cluster.database,
+        files=[SimpleNamespace(content=(host.home / "agent.toml").read_bytes())],
+        user="",
+        data=str(host.data),
+        address=host.address,
+    )
+    return Database(SimpleNamespace(stream=stream), agent, name)
+
+
+def restore(host, name, file):
+    database = service_database(host, name)
+    database.check(file)
+    database.restore(file)
+
+
+def catch_up(standby, primary):
+    primary.insert()
+    primary.cluster.wait_for_standby(standby, primary)
+
+
+@pytest.fixture
+def awkward(make_cluster):
+    cluster = make_cluster(lease="20s")
+    cluster.options += ["default-time-zone=+05:30", "max-allowed-packet=512K"]
+    cluster.bootstrap(cluster.a)
+    awkward_mysql.create(cluster.a)
+    return cluster
+
+
+@pytest.mark.databases("mariadb")
+def test_an_awkward_database_is_cloned(awkward):
+    a, b, _ = awkward.hosts
+    b.start()
+    catch_up(b, a)
+    assert content(b) == content(a)
+    assert a.value("SELECT @@binlog_format") == b.value("SELECT @@binlog_format") == "ROW"
+
+
+@pytest.mark.databases("mariadb", matrix=["mysql"])
+@pytest.mark.parametrize("standby", [False, pytest.param(True, marks=pytest.mark.matrix)])
+def test_an_awkward_database_is_restored(awkward, tmp_path, standby):
+    a, b, _ = awkward.hosts
+    original = content(a)
+    service_database(a, "awkward").save(tmp_path / "dump")
+    a.sql("DROP DATABASE awkward")
+    if standby:
+        b.start()
+        catch_up(b, a)
+    restore(a, "other", tmp_path / "dump")
+    assert content(a, "other") == original
+    assert a.value("SELECT @@max_allowed_packet") == 512 << 10
+    if standby:
+        catch_up(b, a)
+        assert content(b, "other") == original
+
+
+def test_thousands_of_tables(make_cluster, tmp_path):
+    cluster = make_cluster(lease="20s")
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a)
+    a.sql("CREATE DATABASE many", *(f"CREATE TABLE many.t{n} SELECT {n} n" for n in range(2500)))
+    original = content(a, "many")
+    service_database(a, "many").save(tmp_path / "dump")
+    restore(a, "many", tmp_path / "dump")
+    b.start()
+    catch_up(b, a)
+    assert content(b, "many") == original
+
+
+def test_a_clone_is_consistent_while_definitions_and_all_engines_change(make_cluster):
+    cluster = make_cluster(lease="20s")
+    a, b, c = cluster.hosts
+    cluster.bootstrap(a)
+    engines, stop = ("MyISAM", "Aria", "InnoDB"), Event()
+    a.sql(*(f"CREATE TABLE shop.{one} (n int) ENGINE {one}" for one in engines))
+
+    def write(*statements):
+        for n in itertools.takewhile(lambda _: not stop.wait(0.02), itertools.count()):
+            a.sql("USE shop", *(one.format(n) for one in statements))
+
+    with ThreadPoolExecutor(5) as pool:
+        jobs = [pool.submit(write, f"INSERT INTO {one} VALUES ({{}})") for one in engines]
+        jobs.append(pool.submit(write, "CREATE USER u{}"))
+        changes = ("CREATE TABLE d SELECT 1", "ALTER TABLE d ADD m int", "RENAME TABLE d TO e")
+        jobs.append(pool.submit(write, *changes, "DROP TABLE e"))
+        try:
+            b.start()
+            c.start()
+            wait_for(lambda: b.replicating() and c.replicating())
+        finally:
+            stop.set()
+    for job in jobs:
+        job.result()
+    for standby in (b, c):
+        catch_up(standby, a)
+        assert content(standby, "shop") == content(a, "shop")
+
+
+@pytest.mark.parametrize("statement", ["CREATE TABLE shop.u (n int)", "INSERT shop.t VALUES (1)"])
+def test_a_statement_that_waits_for_the_first_standby_lets_it_be_cloned(make_cluster, statement):
+    cluster = make_cluster(synchronous="strict", lease="20s")
+    a, b, _ = cluster.hosts
+    a.start()
+    wait_for(a.writable)
+    a.sql("SET sql_log_bin = 0", "CREATE DATABASE shop", "CREATE TABLE shop.t (n int)")
+    with ThreadPoolExecutor() as pool, a.connect(read_timeout=90) as session:
+        waiting = pool.submit(session.query, statement)
+        wait_for(lambda: a.sql("SHOW STATUS LIKE '%master_wait_sessions'")[0][1] == "1")
+        b.start()
+        wait_for(b.replicating)
+        assert isinstance(waiting.exception(), SQL_ERRORS) == statement.startswith("CREATE")
+    wait_for(a.writable)
+    catch_up(b, a)
+    assert content(b, "shop") == content(a, "shop")
+
+
+def test_an_existing_group_keeps_its_format_and_a_refused_clone_says_why(make_cluster):
+    cluster = make_cluster(lease="20s")
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a)
+    assert not cluster.warning("statement_replication")
+    a.sql(
+        "SET GLOBAL binlog_format = MIXED",
+        "CREATE TABLE shop.h (n int, a bigint unsigned AS ROW START, z bigint unsigned AS ROW END, "
+        "PERIOD FOR SYSTEM_TIME (a, z)) WITH SYSTEM VERSIONING",
+    )
+    b.start()
+    wait_for(lambda: "cannot copy the history of `shop`.`h`" in cluster.status())
+    a.sql("DROP TABLE shop.h")
+    catch_up(b, a)
+    assert b.value("SELECT @@binlog_format") == "MIXED"
+    wait_for(lambda: cluster.warning("statement_replication"))
+
+
+@pytest.mark.databases(matrix=["mariadb", "mysql"])
+class TestBackups:
+    def test_one_of_an_earlier_release_is_restored(self, primary, tmp_path):
+        cluster = primary.cluster
+        primary.insert(3)
+        tool = (cluster.bin / "mysqldump", "--no-defaults", "--set-gtid-purged=OFF")
+        if cluster.database == "mariadb":
+            tool = ("mariadb-dump", "--no-defaults", "--skip-ssl")
+        login = ("-ucoord", f"-p{cluster.password}", f"--socket={primary.data}/server.sock")
+        options = ("--single-transaction", "--routines", "--events", "--hex-blob")
+        (tmp_path / "dump").write_text(cluster.tool(*tool, *login, *options, "shop"))
+        primary.insert()
+        restore(primary, "shop", tmp_path / "dump")
+        assert primary.count() == 3
+
+    @pytest.mark.parametrize(
+        "script",
+        [
+            "CREATE TABLE t (n int); CREATE VIEW x AS SELECT 1 FROM t, shop.t u; DROP TABLE t",
+            "CREATE TABLE x (t timestamp, h int AS (MINUTE(t)) STORED); SET time_zone = '+00:07';"
+            "INSERT INTO x (t) VALUES (NOW())",
+            "SET GLOBAL log_bin_trust_function_creators = 1; CREATE FUNCTION x() RETURNS int "
+            "RETURN 1; SET GLOBAL log_bin_trust_function_creators = 0",
+        ],
+        ids=["view", "column", "function"],
+    )
+    def test_what_could_not_be_restored_is_refused(self, primary, tmp_path, script):
+        primary.sql("DROP DATABASE IF EXISTS d", "CREATE DATABASE d", "USE d", *script.split(";"))
+        with pytest.raises(HostError, match=r"cannot copy .*`d`\.`x`"):
+            service_database(primary, "d").save(tmp_path / "dump")
+        assert not list(tmp_path.iterdir())
