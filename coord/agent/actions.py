@@ -44,6 +44,8 @@ class Stop:
     call `exited`."""
 
     reason: str
+    kill: bool = False
+    """Kill them at once."""
 
 
 @dataclass(frozen=True, slots=True)

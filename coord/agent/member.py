@@ -346,8 +346,8 @@ class ManagedMember:
                 self._program.set_kill_deadline(at_ms)
             case Start(grant):
                 self._program.start(grant)
-            case Stop(reason):
-                self._program.stop(reason)
+            case Stop(reason, kill):
+                self._program.stop(reason, kill=kill)
             case ChangeRole(change, grant):
                 self._program.change_role(change, grant)
             case Interrupt():

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import signal
 from typing import Final
 
 from coord.agent.actions import Apply, Grant, RoleChange
@@ -14,7 +15,7 @@ from coord.agent.pending_settings import PendingSettings
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
-from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.supervisor import Hang, Phase, Supervisor
 from coord.agent.tasks import BackgroundTasks, error_message
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
@@ -64,9 +65,7 @@ class ProgramRunner:
         self._checks = Checks(
             settings.checks,
             processes,
-            lambda name, passed, reason: apply(
-                supervisor.checked(self._now(), name, passed, reason)
-            ),
+            self._checked,
             driver.check if isinstance(driver, DatabaseDriver) else None,
             awaited=supervisor.awaits,
         )
@@ -103,10 +102,12 @@ class ProgramRunner:
         self._driver.resume(self._membership.role_context(self._supervisor.active_grant))
         self._monitor(process)
 
-    def stop(self, reason: str) -> None:
-        log.info("stopping the program: %s", reason)
+    def stop(self, reason: str, *, kill: bool) -> None:
+        log.info("stopping the program%s: %s", " with SIGKILL" if kill else "", reason)
         self._checks.stop()
         if self.process is not None:
+            if kill:
+                self._processes.send_signal(self.process, signal.SIGKILL)
             self._processes.stop(self.process)
         elif self._preparing is not None:
             self._preparing.cancel()
@@ -151,6 +152,12 @@ class ProgramRunner:
     def close(self) -> None:
         """Ends the health checks."""
         self._checks.close()
+
+    def _checked(self, name: str, passed: bool, reason: str) -> None:
+        hang = None
+        if isinstance(self._driver, DatabaseDriver) and self._checks.unanswered:
+            hang = Hang.OFFER_SLOT if self._driver.is_replaceable() else Hang.KEEP_SLOT
+        self._apply(self._supervisor.checked(self._now(), name, passed, reason, hang))
 
     def _launch(self, context: RoleContext) -> None:
         settings = self._settings

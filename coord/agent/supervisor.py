@@ -28,6 +28,9 @@ The rules:
 8. If a program that runs only on the primary repeatedly fails to start, other members may have the
    same fault. So the member reports itself failed as for a late start, and goes on trying. If it
    loses the slot, it stays failed for a while, unless the slot has no owner.
+9. A hung database is killed and restarted. That does not count as a failure under rule 4, because
+   stepping down could lose commits. If its driver knows that a move loses none, the member reports
+   itself failed as for a late start.
 
 After each event, `_reconcile` compares the desired state with the actual state and takes the next
 step. There are no per-event sequences that an unexpected event could interrupt.
@@ -69,6 +72,8 @@ RETRY_MS = 500
 UNHEALTHY_MS = 1000
 """The minimum time that a member reports itself unhealthy after stepping down. It doubles like the
 restart delay."""
+OFFER_MS = 3000
+"""How long the coordinator gets to move a hung database's slot, before the restart begins."""
 CAUSES_LOGGED = 5
 """Per check and start. A cause may differ with every attempt, for example by a timestamp."""
 ADDRESS_CHECK = "virtual IP"
@@ -81,6 +86,13 @@ class Phase(Enum):
     STARTING = "starting"
     READY = "ready"
     STOPPING = "stopping"
+
+
+class Hang(Enum):
+    """A database does not answer. Says what to do if a check therefore fails (rule 9)."""
+
+    KEEP_SLOT = "keep slot"
+    OFFER_SLOT = "offer slot"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -227,7 +239,8 @@ class Supervisor:
         self._awaited_ms: MemberMs | None = None
         """When the first of the starts began that have not made the program ready."""
         self._late = ""
-        """Why these starts have taken longer than the start timeout; empty if they have not."""
+        """Why these starts have taken longer than the start timeout, or why rule 9 offers the
+        slot; otherwise empty."""
         self._reported_failure = ""
         self.holding: Grant | None = None
         """The grant under which the virtual IPs belong on this host."""
@@ -509,7 +522,9 @@ class Supervisor:
             actions = self._handle_failure(now, reason)
         return actions + self._reconcile(now)
 
-    def checked(self, now: MemberMs, name: str, good: bool, detail: str = "") -> list[Action]:
+    def checked(
+        self, now: MemberMs, name: str, good: bool, detail: str = "", hang: Hang | None = None
+    ) -> list[Action]:
         """A health check has finished."""
         rule, health = self.rules.checks[name], self._health[name]
         if not rule.host and self.phase not in (Phase.STARTING, Phase.READY):
@@ -530,7 +545,7 @@ class Supervisor:
             self._note_ready()
         elif health.failed >= rule.fall and (rule.host or self.phase == Phase.READY):
             reason = f"check '{name}' failed {rule.fall} times: {detail}"
-            actions = self._handle_failed_check(now, name, reason)
+            actions = self._handle_failed_check(now, name, reason, hang)
         return actions + self._reconcile(now)
 
     def addresses_checked(self, now: MemberMs, grant: Grant | None, fault: str) -> list[Action]:
@@ -804,15 +819,17 @@ class Supervisor:
             return self.is_steady(now)
         return now >= self._backoff_until_ms or self._any_vacant
 
-    def _stop(self, reason: str) -> list[Action]:
+    def _stop(self, reason: str, *, kill: bool = False) -> list[Action]:
         if self.phase in (Phase.DOWN, Phase.STOPPING):
             return []
         self.phase = Phase.STOPPING
         self._serving = False
-        return [Stop(reason)]
+        return [Stop(reason, kill)]
 
-    def _handle_failed_check(self, now: MemberMs, name: str, reason: str) -> list[Action]:
-        """For each failure of an unhealthy check (rules 4 and 6)."""
+    def _handle_failed_check(
+        self, now: MemberMs, name: str, reason: str, hang: Hang | None
+    ) -> list[Action]:
+        """For each failure of an unhealthy check (rules 4, 6 and 9)."""
         health = self._health[name]
         is_new = not health.bad
         health.good, health.bad = False, True
@@ -824,7 +841,13 @@ class Supervisor:
         health.tolerated = ""
         if self.rules.checks[name].host:
             return self._step_down(reason)
-        return [*self._handle_failure(now, reason), *self._stop(reason)]
+        if hang is None:
+            return [*self._handle_failure(now, reason), *self._stop(reason)]
+        self._restart_reason, outcome = reason, "is restarted in place"
+        if hang is Hang.OFFER_SLOT:
+            self._late, self._retry_ms, outcome = reason, now + OFFER_MS, "a standby may take over"
+        text = f"{reason}; the server hangs, and {outcome}"
+        return [WriteLog(text, is_error=True), *self._stop(reason, kill=True)]
 
     def _handle_failed_start(
         self, now: MemberMs, reason: str, ready_ms: int = 0, observed: bool = False

@@ -151,6 +151,11 @@ class DatabaseDriver(Driver):
         """See the API's `Diagnostics`. 0 on a standby."""
         return 0
 
+    def is_replaceable(self) -> bool:
+        """Whether this is a primary whose successor would have every acknowledged commit, and could
+        commit without it. Asks no server: positions prove nothing while sessions still commit."""
+        return False
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         """Problems for `coordctl status` that do not affect health. Must not block. Each change is
         sent to the nodes, so a text should not contain a counter or an age."""

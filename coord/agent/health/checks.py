@@ -59,6 +59,8 @@ class Checks:
         self._driver_check = driver_check
         self._pid = 0
         self._waiters: dict[str, AnswerWaiter] = {}
+        self._timed_out: set[str] = set()
+        """The checks whose last run has exceeded a fixed timeout."""
         self._host_tasks = self._spawn(About.HOST)
         self._program_tasks: list[asyncio.Task[None]] = []
 
@@ -79,6 +81,15 @@ class Checks:
             task.cancel()
         self._program_tasks, self._waiters = [], {}
 
+    @property
+    def unanswered(self) -> bool:
+        """Whether the program leaves a check unanswered. Beside a driver's check, no other counts:
+        it may wait for something else than the server."""
+        checks = [check for check in self._checks if check.about == About.PROGRAM]
+        checks = [check for check in checks if check.by_driver] or checks
+        names = self._timed_out | {name for name, one in self._waiters.items() if one.unanswered}
+        return any(check.name in names for check in checks)
+
     def warnings(self) -> list[StatusWarning]:
         """One for each check that the program answers slowly."""
         return [waiter.warning for waiter in self._waiters.values() if waiter.warning]
@@ -98,6 +109,7 @@ class Checks:
         prompt_s, last_cost_s = PROMPT_FIRST_S, 0.0
         while True:
             began_s, timeout_ms = process_cpu_s(), effective_ms(check.timeout_ms)
+            self._timed_out.discard(check.name)
             try:
                 if waiter := self._waiters.get(check.name):
                     starting = self._awaited(check.name)
@@ -106,6 +118,7 @@ class Checks:
                     async with asyncio.timeout(timeout_ms / 1000):
                         failure = await self._run_once(check)
             except TimeoutError:
+                self._timed_out.add(check.name)
                 failure = f"no answer within {timeout_ms} ms"
             except Exception as error:
                 failure = without_url(str(error)) or type(error).__name__

@@ -43,6 +43,9 @@ class AnswerWaiter:
 
     def __init__(self, check: Check, pid: int) -> None:
         self.warning: StatusWarning | None = None
+        self.unanswered = False
+        """Since a run last passed, one has outlasted the check's default timeout. Later ones may
+        fail at once, when a hung program's backlog is full."""
         self._check = check
         self._pid = pid
         self._now = asyncio.get_running_loop().time
@@ -75,7 +78,7 @@ class AnswerWaiter:
         finally:
             answer.cancel()
         if not failure:
-            self._silent_s, self._blocked = 0, None
+            self._silent_s, self._blocked, self.unanswered = 0, None, False
             if self.warning and self._now() - self._slow_at_s >= SLOW_SHOWN_S:
                 log.info("check '%s' is no longer slow", self._check.name)
                 self.warning = None
@@ -110,6 +113,7 @@ class AnswerWaiter:
         stopped, backlog, gap_s = _state_mark(self._pid, b"T"), None, 0.0
         sampled_s = self._now()
         while not await _is_done(answer, step_ms / 1000):
+            self.unanswered = True
             before, backlog = backlog, await asyncio.to_thread(_backlog_of, self._check)
             was_stopped, stopped = stopped, _state_mark(self._pid, b"T")
             if self._check.by_driver and self._blocked != set():

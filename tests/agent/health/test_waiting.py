@@ -78,6 +78,24 @@ async def test_a_slow_answer_fails_only_a_set_limit_or_a_host(listener, settings
         assert await results.get() == failure
 
 
+async def test_a_database_counts_as_unanswered_until_its_check_passes():
+    answers, seen = asyncio.Queue(), asyncio.Queue()
+    check = Check(
+        name="db", kind=CheckKind.COMMAND, timeout_ms=DEFAULT, by_driver=True, interval_ms=10
+    )
+
+    def on_result(name, passed, failure):
+        if not failure.startswith("no answer"):
+            seen.put_nowait(checks.unanswered)
+
+    with closing(checks := Checks((check,), None, on_result, answers.get)):
+        checks.start(0)
+        await eventually(checks.warnings)
+        for answer in ("the backlog is full", "the backlog is full", "", "access denied"):
+            answers.put_nowait(answer)
+        assert [await seen.get() for _ in range(4)] == [True, True, False, False]
+
+
 async def test_a_program_that_is_slow_from_its_start_becomes_ready(listener):
     server = await asyncio.start_server(answer_slowly, sock=listener)
     async with server, checking(listener, starting=True) as (_, results):

@@ -149,6 +149,10 @@ class SemisyncDriver(DatabaseDriver):
     def failover_quorum(self) -> int:
         return self._role.failover_quorum if isinstance(self._role, PrimaryMonitor) else 0
 
+    def is_replaceable(self) -> bool:
+        role = self._role
+        return isinstance(role, PrimaryMonitor) and role.is_replaceable and not self.not_serving
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         return (*filter(None, [self._login.warning]), *self._volumes.warnings)
 

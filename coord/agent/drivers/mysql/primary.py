@@ -82,6 +82,11 @@ class PrimaryMonitor:
     def failover_quorum(self) -> int:
         return len(self._recorded or ()) if self._synchronous_mode == SynchronousMode.STRICT else 1
 
+    @property
+    def is_replaceable(self) -> bool:
+        """With `on`, a successor would not wait for the one standby that has a commit."""
+        return self._synchronous_mode == SynchronousMode.STRICT and len(self._recorded or ()) > 1
+
     async def open(self) -> None:
         """Record this server as the primary, and make it writable."""
         control, server = self._control, self._server

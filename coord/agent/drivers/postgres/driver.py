@@ -168,6 +168,10 @@ class PostgresDriver(DatabaseDriver):
     def failover_quorum(self) -> int:
         return self._monitor.failover_quorum if isinstance(self._monitor, PrimaryMonitor) else 0
 
+    def is_replaceable(self) -> bool:
+        role = self._monitor
+        return isinstance(role, PrimaryMonitor) and role.is_replaceable and not self.not_serving
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         own = self._monitor.warnings if isinstance(self._monitor, PrimaryMonitor) else ()
         login = filter(None, [self._health.warning])

@@ -97,6 +97,13 @@ class PrimaryMonitor(Monitor):
     def failover_quorum(self) -> int:
         return self._sync.slack + 1
 
+    @property
+    def is_replaceable(self) -> bool:
+        """The warnings name what a failover endangers, such as commits that wait for no standby."""
+        if self._synchronous_mode == SynchronousMode.STRICT and len(self._members) < 2:
+            return False
+        return self._sync.protects_commits and not self.warnings
+
     async def claim(
         self,
         group_state: GroupState,

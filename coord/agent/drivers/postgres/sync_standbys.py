@@ -96,6 +96,15 @@ class SyncStandbys:
     _targets: dict[str, tuple[NodeMs, int]] = field(default_factory=dict)
     """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
 
+    @property
+    def protects_commits(self) -> bool:
+        """Whether there are promotable standbys, and commits are known to have waited for them."""
+        if self.synchronous_mode == SynchronousMode.OFF:
+            return False
+        standbys = set(self.promotable[1:])
+        is_settled = self.applied and self._pending is None
+        return is_settled and bool(standbys) and standbys <= set(self.awaited) - self._bypassed
+
     def inherit(
         self,
         now: NodeMs,
