@@ -51,7 +51,7 @@ restore_postgres() {
     exit 1
   fi
   copy_extension_owners || true # The present database may be missing or damaged.
-  load <<<ANALYZE || true
+  load <<<ANALYZE 2>/dev/null || true # Autovacuum does what is left.
   trap - EXIT
 }
 

@@ -154,6 +154,7 @@ def _database_table(service: NewService, addresses: dict[str, str]) -> list[str]
     ]
     options = [*OPTIONS[service.database]]
     if service.database == "postgres":
+        options.append("max_locks_per_transaction=256")  # A backup locks each table and sequence.
         # Only the user postgres can write to Debian's directory for sockets.
         options.append(f"unix_socket_directories={paths.home}")
     lines.append(f"options = {toml(options)}")

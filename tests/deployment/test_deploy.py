@@ -1,9 +1,11 @@
 """`coordctl deploy` on three hosts. Each test leaves the hosts matching the directory."""
 
+import io
 import json
 import os
 import shutil
 import subprocess
+from contextlib import closing
 from dataclasses import replace
 from functools import cache
 
@@ -14,7 +16,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from coord.cli.rollout import session, steps
 from coord.config.schema import Latencies
 from coord.daemon.local import _reserve_ports
-from coord.deployment import package, timing
+from coord.deployment import directory, package, timing
+from coord.deployment.ssh import Connection, HostError
 from tests.support import pki
 from tests.support.directories import BIN, coordctl, edit
 from tests.support.requirements import require, unavailable
@@ -128,6 +131,19 @@ def test_the_first_run_installs_everything_and_the_second_nothing(site):
 
     assert "Nothing to change." in site.run("deploy")
     assert site.hosts.take_calls() == []
+
+
+def test_only_a_connection_that_asks_for_the_lock_needs_it(site):
+    host = directory.load(site.directory).hosts[0]
+    with closing(Connection(host, None)) as first:
+        first.lock()
+        with closing(Connection(host, None)) as second:
+            content, copy = bytes(6 << 20), io.BytesIO()  # More than the pipes and one reply hold.
+            command = ["sh", "-c", "cat; echo notice >&2"]
+            assert second.stream("copy", command, io.BytesIO(content), copy) == "notice\n"
+            assert copy.getvalue() == content
+            with pytest.raises(HostError, match="another coordctl deploy is at work"):
+                second.lock()
 
 
 def test_slow_hosts_get_the_timing_that_the_plan_proposed(site):
