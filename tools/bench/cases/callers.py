@@ -236,6 +236,17 @@ def format_events(results: Mapping[str, Any]) -> str:
     return format_rows(lines)
 
 
+def format_database_waits(results: Mapping[str, Any]) -> str:
+    names = ("postgres_sessions", "mysql")
+    lines = [[COLUMNS["longest_ms"], *(TITLES[name] for name in names)]]
+    for event in EVENTS:
+        found = [results.get(name, {}).get(event) for name in names]
+        if all(found):
+            cells = (format_number(one["longest_ms"]) for one in found)
+            lines.append([event.replace("_", " "), *cells])
+    return format_rows(lines)
+
+
 def format_sessions(results: Mapping[str, Any]) -> str:
     lines = [["service", "callers", *SESSION_COLUMNS.values()]]
     for name, title in TITLES.items():
@@ -262,4 +273,5 @@ def format_throughput(results: Mapping[str, Any]) -> str:
 
 
 def format_table(results: Mapping[str, Any]) -> str:
-    return "\n\n".join(one(results) for one in (format_events, format_sessions, format_throughput))
+    tables = (format_events, format_database_waits, format_sessions, format_throughput)
+    return "\n\n".join(one(results) for one in tables)
