@@ -12,6 +12,7 @@ from coord.cli.rollout import steps
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.edits import all_or_nothing
+from tests.support import pki
 from tests.support.directories import coordctl, edit, released_directory, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 from tools import polling
@@ -138,6 +139,47 @@ def test_a_released_directory_takes_the_options_that_deploy_names(site):
         sql("CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 2")
         assert sql("SELECT @@character_set_server") == ["utf8mb4"]
     assert sql(unchanged) == before
+
+
+def wait_until_locked_out(site, *names):
+    def locked_out():
+        status = coordctl(site.directory, "status -o json")
+        return all(f"{name}: the agent cannot log in" in status for name in names)
+
+    polling.wait_for(locked_out, interval_s=1)
+
+
+def test_a_deployment_replaces_certificates_that_admit_no_login(site):
+    site.deploy()
+    primary = site.run("role orders").strip()
+    expired = pki.leaf(pki.authority("ca"), days=(-2, -1))
+    site.hosts.path(primary, "/etc/coord-orders/database.crt").write_bytes(expired.pem)
+    site.hosts.path(primary, "/etc/coord-orders/database.key").write_bytes(expired.key)
+    site.hosts.systemctl(primary, "reload", "coord-agent@orders.service")
+    wait_until_locked_out(site, primary)
+    (standby,) = site.servers.keys() - {primary}
+    site.hosts.systemctl(standby, "restart", "coord-agent@orders.service")  # It stays disconnected.
+    site.run("certs renew --all")
+    site.run("deploy")
+    assert site.run("role orders").strip() == primary
+    site.assert_replicates()
+
+
+def test_a_deployment_follows_a_password_that_was_changed_by_hand(site):
+    site.deploy()
+    cert, key = (str(site.directory / f"certs/orders@n1.{end}") for end in ("crt", "key"))
+    login = {"user": "coord", "password": site.secret("password")}
+    if site.cluster.database == "postgres":
+        site.sql("ALTER ROLE coord PASSWORD 'by-hand'", **login, sslcert=cert, sslkey=key)
+    else:
+        site.sql(
+            "ALTER USER coord IDENTIFIED BY 'by-hand'", **login, ssl={"cert": cert, "key": key}
+        )
+    wait_until_locked_out(site, *site.servers)
+    assert "stays primary" in " ".join(site.run("switchover orders", 3).split())
+    (site.directory / "services/orders/password").write_text("by-hand\n")
+    site.run("deploy")
+    site.assert_replicates()
 
 
 def test_passwords_change_and_a_backup_is_restored(site):

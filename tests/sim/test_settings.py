@@ -23,6 +23,7 @@ SEEDS = [str(number) for number in range(1, 21)]
         ("restored-standbys-trusted", "not being promotable"),
         ("hold-ignored", "hold"),
         ("failback-hold-ignored", "failback_hold"),
+        ("obstacle-ignored", "its obstacle"),
         ("manual-ignored", "failover = manual"),
         ("max-failovers-ignored", "max_failovers"),
     ],

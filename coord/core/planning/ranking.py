@@ -1,9 +1,9 @@
 """Ranks the candidates for a slot, deterministically and with a reason for each verdict.
 
 The criteria, in order: recent heartbeats, health, highest progress (with `by_progress`),
-replication not stopped, no large replay lag, past the start grace period, priority, zone
-preference, least replay lag, replicating, oldest session, member ID. Ineligible members are listed
-too. The verdicts are recorded with the transition and displayed verbatim.
+no obstacle, replication not stopped, no large replay lag, past the start grace period, priority,
+zone preference, least replay lag, replicating, oldest session, member ID. Ineligible members are
+listed too. The verdicts are recorded with the transition and displayed verbatim.
 """
 
 from collections.abc import Mapping
@@ -90,6 +90,8 @@ class Candidate:
     """It was the last owner of the slots in question."""
     passed_over: bool = False
     """It has recently given up a slot without having served (`Member.passed_over_ms`)."""
+    obstacle: str = ""
+    """See `Succession`. Set only in a group with a database."""
     as_promotable: bool = False
     """Judge it as if its primary had made it promotable. Never set for a grant."""
 
@@ -202,6 +204,8 @@ def _score(
         )
     if report.lag_ms > SMALL_LAG_MS:
         facts.append(f"{report.lag_ms / 1000:.1f} s behind")
+    if candidate.obstacle:
+        facts.append("reports an obstacle")
     if candidate.passed_over:
         facts.append("did not begin to serve when it last had a slot")
     if session.priority:
@@ -212,6 +216,7 @@ def _score(
         silent,
         report.health,
         -report.progress if spec.by_progress else 0,
+        bool(candidate.obstacle),
         replication is not None and replication.state == ReplicationState.STOPPED,
         candidate.passed_over,
         _count_sooner(report, rivals, LARGE_LAG_MS),

@@ -68,6 +68,7 @@ class View:
                 in_start_grace=bool(grace_ms) and self._session_age_ms(session) < grace_ms,
                 awaiting_report=self._is_awaiting_report(group, session),
                 passed_over=self._is_passed_over(member),
+                obstacle=self.succession(session.handle).obstacle if group.data else "",
             )
             for member in self.state.members.get(group.name, {}).values()
             if (session := self.state.sessions.get(member.session)) is not None

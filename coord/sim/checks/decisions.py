@@ -132,6 +132,7 @@ def _certainly_eligible(view: View, group: Group, session: Session) -> bool:
     return (
         report is not None
         and report.health == HEALTHY
+        and not view.succession(session.handle).obstacle
         and view.leases.silent_ms(session.handle) < session.ttl_ms / 2
         and not (session.nofailover or session.refused or session.capacity)
         and not (member.drained or member.removing or view.state.closed_places)

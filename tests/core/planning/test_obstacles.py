@@ -51,6 +51,9 @@ def test_a_drain_and_a_failback_wait(cluster, obstacles, drained, successor):
     assert cluster.state.groups[cluster.group].slots[0].release.to == successor
 
 
-def test_a_failover_proceeds(cluster, obstacles):
+@pytest.mark.parametrize(("of_c", "successor"), [("no login", "b"), ("", "c")])
+def test_a_failover_proceeds_but_prefers_no_obstacle(cluster, obstacles, of_c, successor):
+    obstacles["c"] = of_c
+    cluster.state.groups[cluster.group] = replace(cluster.state.groups[cluster.group], data="1")
     cluster.advance_ms(1100, alive="bc")
-    assert cluster.primary() == "b"
+    assert cluster.primary() == successor
