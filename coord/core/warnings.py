@@ -133,7 +133,8 @@ class DatabaseCode:
 
 
 class ReplicationCode:
-    """The agent of PostgreSQL reports these, and repeats their text in `replication.detail`."""
+    """The agent of PostgreSQL reports these, and repeats their text in `replication.detail`. Those
+    of MariaDB and MySQL report only `agent_login_fails`."""
 
     WEAK_COMMIT_DEFAULT = Code("The commits of a role or a database wait for no standby.")
     SYNC_SETTINGS_OVERRIDDEN = Code("The settings for synchronous commits do not take effect.")
