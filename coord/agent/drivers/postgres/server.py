@@ -239,10 +239,8 @@ class Server:
         """Has the server read its certificates and login rules again. The role settings stay as the
         last agent wrote them, and are rewritten so that no ALTER SYSTEM overrides them."""
         written = self.configuration.written()
-        managed, runtime = (
-            {name: written[name] for name in names if name in written}
-            for names in (ROLE_SETTINGS, RUNTIME_OPTIONS)
-        )
+        managed = {name: value for name, value in written.items() if name in ROLE_SETTINGS}
+        runtime = {name: value for name, value in written.items() if name in RUNTIME_OPTIONS}
         self.configuration.write(managed, runtime)
         self.signal(signal.SIGHUP)
 
