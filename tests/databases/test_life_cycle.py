@@ -1,9 +1,15 @@
-"""The commands of the guide `maintain.md`, on a deployed cluster with a database."""
+"""The commands of the maintenance guides, on a deployed cluster with a database."""
 
 import os
 import re
+import shlex
 import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import cache, partial
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -13,6 +19,7 @@ from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.edits import all_or_nothing
 from tests.support import pki
+from tests.support.databases.restore import LEAKED
 from tests.support.directories import coordctl, edit, released_directory, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 from tools import polling
@@ -61,6 +68,10 @@ class Site:
         print(f"$ coordctl {line}")
         print(output := coordctl(self.directory, line, code))
         return output
+
+    def shell(self, commands):
+        line = f"PATH={Path(sys.executable).parent}:$PATH\n{commands}"
+        return subprocess.check_output(["sh", "-ec", line], cwd=self.directory, text=True)
 
     def secret(self, name="app-password"):
         return (self.directory / "services/orders" / name).read_text().strip()
@@ -258,3 +269,120 @@ def test_data_outlast_an_uninstall_and_are_deleted_only_on_request(site):
         password in (site.directory / "removed/orders-1/services/orders/app-password").read_text()
     )
     assert "Nothing to change." in site.run("deploy")
+
+
+def guide(page, language="sh"):
+    text = (Path(__file__).parents[2] / "docs/how-to/databases" / page).read_text()
+    return re.findall(rf"^```{language}\n(.*?)^```", text, re.M | re.S)
+
+
+def test_the_administration_guide_works(site):
+    site.deploy()
+    postgres = site.cluster.database == "postgres"
+    _, extension, *users, pooling, import_postgres, import_mysql = guide("administration.md")
+    site.shell(users[not postgres])
+    assert site.sql("SELECT n FROM t", user="reports", password="change-me") == [1]
+    assert "missing" in site.run("service sql orders 'SELECT missing; DROP TABLE t'", 1)
+    # Both directions exceed every buffer.
+    (site.directory / "long.sql").write_text(f"SELECT '{'ä' * 50_000}' AS a FROM t;\n" * 100)
+    assert site.shell("coordctl service sql orders <long.sql") == f"{'ä' * 50_000}\n" * 100
+    no_pager = r"\pset pager off" if postgres else "nopager"
+    typed = rf"printf '%s\n' '{no_pager}' 'SELECT 4200 + n FROM t;' '\q'"
+    assert "4201" in site.shell(
+        f"{typed} | timeout 90 script -qec 'coordctl service sql orders' /dev/null"
+    )
+
+    site.run("service sql orders 'CREATE USER legacy'")
+    if postgres:
+        site.shell(extension + pooling)
+        assert site.secret("users.txt").startswith('"reports" "SCRAM-SHA-256$')
+        view = "CREATE VIEW v AS TABLE t; ALTER VIEW v OWNER TO legacy"
+    else:
+        view = "CREATE DEFINER = legacy VIEW v AS SELECT n FROM t"
+    site.run(f"service sql orders '{view}'")
+    site.run(f"service backup orders {'legacy.dump' if postgres else 'old.sql'}")
+    site.run("service sql orders 'DROP VIEW v; DROP USER legacy'")
+    commands = (import_postgres if postgres else import_mysql).partition("\n")[2]
+    site.shell(commands.replace("restore", "restore --yes"))
+    site.assert_replicates()
+    assert site.sql("SELECT count(*) FROM v") == [2]
+
+
+def test_a_backup_blocks_nothing_and_outlasts_a_switchover(site):
+    site.deploy()
+    site.run("service sql orders 'CREATE DATABASE other'")
+    if site.cluster.database == "postgres":
+        lock, waiting = "BEGIN; LOCK t", "pg_locks WHERE NOT granted"
+        login = {"dbname": "orders", "sslmode": "require"}
+    else:
+        lock, waiting = (
+            "LOCK TABLE t WRITE",
+            'information_schema.processlist WHERE state LIKE "%metadata lock"',
+        )
+        login = {"database": "orders", "ssl": {"ca": str(site.directory / "certs/ca.crt")}}
+    primary = site.servers[site.run("role orders").strip()]
+    session = primary.connect(user="orders", password=site.secret(), **login)
+    with ThreadPoolExecutor() as pool, closing(session):
+        session.cursor().execute(lock)
+        first = pool.submit(site.shell, "coordctl service backup orders first.dump")
+        query = f"service sql orders 'SELECT 4242 FROM {waiting}'"
+        wait_for(lambda: "4242" in site.run(query), timeout=300)
+        site.run("service backup orders second.dump --dbname other")
+        site.run("deploy")
+        site.run("group set orders --release-timeout 10s")
+        assert not first.done()
+        site.eventually("switchover orders")
+        first.result()
+    site.sql("DELETE FROM t")
+    site.run("service restore orders first.dump --yes --discard")
+    assert site.sql("SELECT n FROM t") == [1]
+
+
+@POSTGRES
+@pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")
+def test_the_recovery_guide_rolls_the_group_back(site):
+    page = "point-in-time-recovery.md"
+    script, deploy, back_up, complete, stop, recreate, move, restore, start = guide(page)
+    options, bootstrap = guide(page, "toml")
+    (repository := site.cluster.mkdir("repository")).chmod(0o777)
+
+    def localize(host, text):
+        port = site.servers[host].port
+        text = text.replace("5432", str(port)).replace("orders/data", f"orders/data-{port}")
+        return text.replace("/srv/backup", str(repository))
+
+    def on(host, commands):
+        commands = commands.replace("sudo -u coord-orders", "runuser -u coord-orders --")
+        commands = commands.replace("sudo ", "").replace("@orders", "@orders.service")
+        commands = commands.replace("systemctl start", "systemctl restart")
+        site.hosts.run(host, "sh", "-ec", f"PATH=/usr/local/sbin:$PATH\n{localize(host, commands)}")
+
+    site.deploy()
+    folder = site.directory / "services/orders"
+    (folder / "pgbackrest").write_text(script)
+    (folder / "pgbackrest").chmod(0o755)
+    for host in site.servers:
+        own = folder / "hosts" / host
+        (own / "pgbackrest.conf").write_text(localize(host, guide(page, "ini")[0]))
+        edit(own / "agent.toml", "\noptions = [", "\n" + options.removesuffix("]\n"))
+    site.shell(deploy)
+    on(site.run("role orders").strip(), back_up)
+    site.assert_replicates()
+    # pgBackRest compares the target with the end of the backup in whole seconds.
+    (target,) = site.sql("SELECT clock_timestamp() FROM pg_sleep(1)")
+    site.sql("DROP TABLE t")
+    primary = site.run("role orders").strip()
+    on(primary, complete)
+    for host in sorted(site.servers, key=primary.__eq__):
+        on(host, stop)
+    site.shell(recreate.replace("config apply", "config apply --yes"))
+    command = re.sub(r"target=\d[^']*", f"target={target}", bootstrap)
+    edit(folder / "hosts/n1/agent.toml", "[postgres]\n", f"[postgres]\n{command}")
+    on("n1", move)
+    site.shell(restore)
+    assert site.sql("SELECT count(*) FROM t") == [2]
+    on("n2", start)
+    site.sql("DELETE FROM t WHERE n = 2")
+    site.assert_replicates()
+    on("n2", complete)
+    assert site.shell(f"coordctl service sql orders {shlex.quote(LEAKED)}") == ""

@@ -9,7 +9,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import sys
 import tomllib
@@ -20,7 +19,6 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.support.databases.restore import LEAKED, TIMELINE
 from tools.harness.databases import SQL_ERRORS, wait_for
 
 pytestmark = pytest.mark.slow
@@ -29,7 +27,6 @@ ROOT = Path(__file__).parents[2]
 BIN = Path(sys.executable).parent
 NODES = ("n1", "n2", "n3")
 SET_UP = "databases/set-up.md"
-RECOVERY = "databases/point-in-time-recovery.md"
 COORD_GID = "64321"
 """Stands for the group coord, which setup-debian would create."""
 ENVIRONMENT = {"PATH": f"{BIN}:{os.environ['PATH']}", "COORD_ENDPOINTS": "", "COORD_CONFIG": ""}
@@ -58,7 +55,7 @@ class Machines:
 
     def localize(self, machine, text):
         text = re.sub(r"10\.0\.0\.\d+:\d+", lambda at: f"127.0.0.1:{self.ports[at[0]]}", text)
-        moved = r"""(?<=[\s"'=])/(?=etc|var|usr(?!/bin)|srv/backup)"""
+        moved = r"""(?<=[\s"'=])/(?=etc|var|usr(?!/bin))"""
         return re.sub(moved, f"{self.root(machine)}/", text)
 
     def root(self, machine):
@@ -95,9 +92,6 @@ class Machines:
                     self.start(machine, unit.removesuffix(".service"))
                 case ["systemctl", "stop", _]:
                     self.stop(machine)
-                case ["-u", _, *command]:
-                    line = shlex.join([*self.cluster.as_account, *command])
-                    output = self._shell(self.localize(machine, f" {line}"))
                 case ["systemctl", "reload", _]:
                     self.services[machine].send_signal(signal.SIGHUP)
                 case ["systemctl", *_]:
@@ -107,9 +101,6 @@ class Machines:
                     line = re.sub(r" -[og] \w+", "", line) if os.geteuid() else line
                     output = self._shell(self.localize(machine, line))
         return output
-
-    def succeeds(self, line):
-        return self.cluster.run("bash", "-ec", line, env=ENVIRONMENT).returncode == 0
 
     def _shell(self, line):
         done = self.cluster.run("bash", "-ec", line, env=ENVIRONMENT)
@@ -214,15 +205,6 @@ def assert_fits_the_unit(machines, machine):
             assert cluster.run(*user, "test", *test).returncode == 0, test
 
 
-def roles_of(hosts):
-    """Waits for a primary with a standby."""
-
-    orders = (hosts, hosts[::-1])
-    return wait_for(
-        lambda: next(((p, s) for p, s in orders if p.writable() and s.replicating()), 0)
-    )
-
-
 def rotate_password(machines, primary, standby):
     cluster = machines.cluster
     guide = section("maintain-manually.md", "## Change the database password", "## Renew")
@@ -295,80 +277,3 @@ def test_the_guide_works_on_the_installed_cluster(cluster):
 @pytest.mark.any_version
 def test_the_password_guide_causes_no_failover(cluster):
     rotate_password(*set_up_and_check(cluster))
-
-
-def set_up_backups(machines, hosts):
-    cluster = machines.cluster
-    guide = section(RECOVERY, "## Set up backups", "## Roll the group back")
-    script, on_host, restart, on_primary = blocks(guide, "sh")
-    repository = cluster.mkdir("repository")
-    for host in roles_of(hosts):
-        name, root = host.name, machines.root(host.name)
-        (root / "srv").mkdir()
-        (root / "srv/backup").symlink_to(repository)
-        run = cluster.mkdir(f"run-{name}")  # For what is in /run, /tmp and /var/log.
-        paths = f"lock-path={run}\nlog-path={run}\nspool-path={run}\npg1-socket-path={run}\n"
-        conf = machines.localize(name, files(guide)["pgbackrest.conf"]) + paths
-        machines.write("pgbackrest.conf", conf.replace("port=5432", f"port={host.port}"))
-        machines.write("pgbackrest", machines.localize(name, script))
-        added = tomllib.loads(machines.localize(name, blocks(guide, "toml")[0]))["options"]
-        options = json.dumps([*cluster.options, f"unix_socket_directories={run}", *added])
-        agent = (root / "etc/coord/agents/orders.toml").read_text()
-        machines.write("orders.toml", re.sub("options = .*", f"options = {options}", agent))
-        machines.run(name, on_host)
-    wait_for(lambda: machines.succeeds("coordctl switchover orders --dry-run"))
-    machines.run("workstation", restart)
-    primary, standby = roles_of(hosts)
-    machines.run(primary.name, on_primary)
-    with pytest.raises(AssertionError, match="unable to find primary"):
-        machines.run(standby.name, on_primary.splitlines()[-1])
-
-
-@pytest.mark.databases(matrix=["postgres"])
-@pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")
-def test_the_recovery_guide_rolls_the_group_back(cluster):
-    if int(re.search(r"\d+", cluster.tool(cluster.bin / "postgres", "-V"))[0]) > 15 and (
-        cluster.tool("pgbackrest", "version").split()[1] < "2.55"
-    ):
-        pytest.skip("this pgBackRest may be older than the server")
-    cluster.stop_coordinator()
-    machines, hosts = Machines(cluster), (cluster.a, cluster.b)
-    install_cluster(machines)
-    follow_guide(machines, hosts)
-    set_up_backups(machines, hosts)
-    former, _ = roles_of(hosts)
-    former.create_table()
-    former.insert(2)
-    wait_for(lambda: machines.succeeds("coordctl switchover orders"))
-    primary, standby = roles_of(hosts)
-    primary.insert(1)
-    # pgBackRest compares the target with the end of the backup in whole seconds.
-    earliest = primary.value("SELECT now() + interval '1s'")
-    target = wait_for(lambda: (now := primary.value("SELECT now()")) > earliest and now)
-    primary.sql("DROP TABLE shop.t", "CREATE TABLE later AS SELECT 'after the target' AS note")
-    timeline = primary.value(TIMELINE)
-
-    guide = section(RECOVERY, "## Roll the group back", "## Restore into a new group")
-    complete, stop, recreate, restore, start = blocks(guide, "sh")
-    machines.run(primary.name, complete)
-    for host in (standby, primary):
-        machines.run(host.name, stop)
-    machines.run("workstation", recreate.replace("config apply", "config apply --yes"))
-    command = re.sub(r"target=\d[^']*", f"target={target}", blocks(guide, "toml")[0])
-    agent = (machines.root(standby.name) / "etc/coord/agents/orders.toml").read_text()
-    machines.write("orders.toml", agent + machines.localize(standby.name, command))
-    machines.run(standby.name, restore)
-    wait_for(standby.writable)
-    assert standby.count() == 3
-    assert standby.value(TIMELINE) == timeline + 1
-    machines.run(primary.name, start)
-    standby.insert(1)
-    wait_for(lambda: primary.count() == 4)
-
-    (kept,) = machines.root(primary.name).glob("var/lib/postgresql/orders.coord/replaced/*-data-*Z")
-    assert any(b"after the target" in file.read_bytes() for file in kept.glob("base/*/[0-9]*"))
-    wait_for(lambda: machines.succeeds("coordctl switchover orders"))
-    assert roles_of(hosts) == (primary, standby)
-    machines.run(primary.name, complete)
-    for host in hosts:
-        assert host.sql(LEAKED) == []

@@ -1,0 +1,39 @@
+"""A backup begins again only if its server has stopped being the primary."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from coord.cli.rollout import databases
+from coord.deployment.ssh import HostError
+from coord.errors import Unavailable
+
+
+class Gate(Mock):
+    def wait(self, problems):
+        while list(problems()):
+            pass
+
+
+def back_up(monkeypatch, *primaries):
+    monkeypatch.setattr(databases, "HealthGate", lambda _: Gate())
+    monkeypatch.setattr(databases, "open_database", opening := Mock(side_effect=primaries))
+    database = databases.back_up(Mock(), "orders", "", "file")
+    assert not any(call.kwargs["lock"] for call in opening.call_args_list)
+    return database
+
+
+def failing(*is_primary):
+    return Mock(save=Mock(side_effect=HostError("cut")), is_primary=Mock(side_effect=is_primary))
+
+
+def test_it_begins_again_on_the_successor(monkeypatch):
+    former, successor = failing(True, False, False), Mock()
+    assert back_up(monkeypatch, former, former, Unavailable(""), successor, successor) is successor
+    successor.save.assert_called_once_with("file")
+
+
+@pytest.mark.parametrize("can_log_in", [True, False])
+def test_another_failure_is_reported_at_once(monkeypatch, can_log_in):
+    with pytest.raises(HostError, match="cut"):
+        back_up(monkeypatch, failing(can_log_in, can_log_in))
