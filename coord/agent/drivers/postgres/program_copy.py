@@ -12,7 +12,6 @@ import re
 import shutil
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.system import SystemClock
 
 log = logging.getLogger("coord.agent")
 
@@ -86,6 +86,7 @@ class ProgramCopy:
         state = settings.state if os.geteuid() != 0 else None
         root = state / "programs" if state else Path(f"{settings.data}.programs")
         self._root = root.parent.resolve() / root.name
+        self._clock = SystemClock()
         self._lock = threading.Lock()
         """The thread of a cancelled call goes on."""
         self._scanned: object = None
@@ -176,8 +177,9 @@ class ProgramCopy:
         with self._lock, self._as_account():
             times = [(source.prefix / top).stat().st_ctime for top in (source.bin, *source.loaded)]
             # A further change may get the same time, so a recent one does not end the scans.
-            recent = abs(time.time() - max(times)) < 1
-            state = (times, time.monotonic() // RESCAN_S)
+            now_s = self._clock.wall_ms() / 1000
+            recent = abs(now_s - max(times)) < 1
+            state = (times, now_s // RESCAN_S)
             if state != self._scanned:
                 self._outdated = self._add_new_files(source)
                 self._scanned = None if recent else state

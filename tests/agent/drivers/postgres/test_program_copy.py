@@ -7,6 +7,8 @@ import pytest
 
 from coord.agent.drivers.postgres import program_copy
 from coord.agent.drivers.postgres.program_copy import ProgramCopy
+from coord.api.v1.types_pb2 import Group
+from coord.wire.conditions import can_take_over
 
 
 @pytest.fixture
@@ -82,3 +84,9 @@ def test_the_original_runs_if_no_copy_can(copy, install, monkeypatch, spare, sta
     monkeypatch.setattr(program_copy, "SPARE_BYTES", spare)
     server = install("bin/postgres", 1, f"#!/bin/sh\nexit {status}\n")
     assert copy.renew() == copy.renew() == server
+
+
+def test_an_updated_standby_counts_only_if_it_has_a_copy():
+    codes = ("update_not_in_use", "server_files_replaced")
+    group = Group(members=[{"state": "live", "warning_details": [{"code": one}]} for one in codes])
+    assert [can_take_over(member, group) for member in group.members] == [True, False]
