@@ -85,13 +85,14 @@ class Session:
     def __init__(self, login: dict[str, Any], mark: str) -> None:
         self._mark = mark
         password = os.environb.get(b"MYSQL_PWD", b"")
-        self._connection: Any = pymysql.connect(
+        connection: Any = pymysql.connect(
             **login, password=password, autocommit=True, use_unicode=False, read_timeout=3600
         )
-        if login.get("ssl") and not self._connection.server_capabilities & CLIENT.SSL:
+        if login.get("ssl") and not connection.server_capabilities & CLIENT.SSL:
             raise DumpError("the server offers no TLS")  # Older versions of PyMySQL continue.
-        self._connection.decoders = {}
-        self.mariadb: bool = "MariaDB" in self._connection.server_version
+        connection.decoders = {}
+        self._connection = connection
+        self.mariadb: bool = "MariaDB" in connection.server_version
         self.query(SETTINGS)
 
     def stream(self, statement: str) -> Iterator[tuple[bytes | None, ...]]:
