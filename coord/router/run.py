@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 from coord.errors import ConfigError, CoordError, StorageError
 from coord.net.addresses import join_address
-from coord.net.sockets import bind_all, resolve
+from coord.net.sockets import ALL_INTERFACES, bind_all, resolve
 from coord.router.certificates import read_certificates
 from coord.router.child import find_program
 from coord.router.haproxy import HAProxy
@@ -121,7 +121,8 @@ async def _prepare_proxy(
     find_program("haproxy")
     read_certificates(settings)
     try:
-        ips = await resolve(settings.host)
+        # With one socket for both families, an IPv4 caller would be passed on as ::ffff:a.b.c.d.
+        ips = ["0.0.0.0", "::"] if settings.host == ALL_INTERFACES else await resolve(settings.host)
         listeners = bind_all(ips, settings.port, socket.SOCK_STREAM, settings.max_connections)
     except OSError as error:
         raise CoordError(
