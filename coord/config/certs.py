@@ -237,7 +237,9 @@ def _sign(
         purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
         names = [_host(host) for host in dict.fromkeys((name, *hosts))]
     elif kind == "server":
-        purposes, names = [*_SERVER_ONLY], [*map(_host, dict.fromkeys(hosts))]
+        # libpq before 15 looks for an IP address only among the DNS names.
+        both = (one for host in hosts for one in (_host(host), x509.DNSName(host.strip("[]"))))
+        purposes, names = [*_SERVER_ONLY], [*dict.fromkeys(both)]
     certificate = (
         _builder(_subject(name), issuer.subject, key.public_key(), days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

@@ -6,7 +6,7 @@ while those are one step behind. A new service takes all steps at once.
 
 import re
 import tomllib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,10 +17,13 @@ from coord.config.load import parse_tables, read_text
 from coord.deployment.edits import Edits
 from coord.deployment.inventory import Service
 from coord.deployment.layout import AGENT_FILE, CERTS, DATABASES, HOSTS, ROUTER_FILE, ServicePaths
+from coord.deployment.model import Unit
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
 
 POOL_FILE: Final = "pgbouncer.ini"
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+"""The names by which an application reaches a router on its own host."""
 _OWN_TLS: Final = re.compile(r"(--)?(ssl|tls|access|require|config_file|replication_role)")
 _FIRST_RULE: Final = re.compile(
     r"(local|host) (all|replication) all( all| 127.0.0.1/32| ::1/128)? scram-sha-256"
@@ -68,6 +71,8 @@ class DatabaseTls:
         its callers' TLS on to another host's server."""
         names = [split_address(agent["member"]["address"])[0] for agent in self._agents]
         names += re.findall(r"([\w.:]+)/\d", str([one.get("virtual_ip") for one in self._agents]))
+        if (self._certs / "ca.key").exists():  # Otherwise older certificates have to do.
+            names += _LOOPBACK
         for name in map(self._paths.server_identity, self._files):
             cert, key = (self._certs / f"{name}.{end}" for end in ("crt", "key"))
             if not cert.exists() or set(names) - set(host_names(parse(cert.read_bytes())[0])):
@@ -129,6 +134,30 @@ class DatabaseTls:
     def _routers_with(self, option: str) -> list[Path]:
         paths = (path.with_name(ROUTER_FILE) for path in self._files.values())
         return [path for path in paths if path.exists() and option in read_text(path)]
+
+
+def outdated_certificates(units: Iterable[Unit]) -> list[str]:
+    """A warning for each service with certificates as 0.3.0 issued them."""
+    services = {
+        unit.group
+        for unit in units
+        for file in unit.files
+        if unit.database and file.path == ServicePaths(unit.group).server["cert"]
+        if file.source and file.source.with_name("ca.key").exists()
+        if _lacks_loopback(file.content)
+    }
+    return [
+        f"some drivers cannot verify the certificates of {name}; renew them with `coordctl service "
+        f"secure {name}`"
+        for name in sorted(services)
+    ]
+
+
+def _lacks_loopback(cert: bytes) -> bool:
+    try:
+        return not set(_LOOPBACK) <= set(host_names(parse(cert)[0]))
+    except (ValueError, IndexError):  # The server reports a damaged file.
+        return False
 
 
 def has_own_rules(hba: str) -> bool:

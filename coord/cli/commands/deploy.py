@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from coord.cli.commands.connection import show_drivers
 from coord.cli.options import DIRECTORY, CliSettings, Command
 from coord.cli.output.render import GOOD, colorize, pluralize
 
@@ -68,7 +69,8 @@ def deploy(
     from coord.cli.rollout.session import deploy_hosts
     from coord.cli.rollout.site import Site, select_hosts
     from coord.deployment.changes import read_wheels
-    from coord.deployment.connection_strings import connection_strings
+    from coord.deployment.connection_strings import connection_settings, connection_strings
+    from coord.deployment.database_tls import outdated_certificates
     from coord.deployment.export import export
     from coord.deployment.package import build_package
 
@@ -83,11 +85,14 @@ def deploy(
         settings.show_result(result, [colorize(f"{done} They include private keys.", GOOD)])
         return
     result = deploy_hosts(site, names, dependencies, dry_run=dry_run, yes=yes, force=force)
-    strings = {} if dry_run else connection_strings(site.load())
+    deployment = site.load()
+    for warning in outdated_certificates(unit for host in hosts for unit in host.units):
+        click.echo(f"warning: {warning}", err=True)
+    strings = {} if dry_run else connection_strings(deployment)
     if settings.as_json:
         settings.show_json(result | {"connection_strings": strings})
         return
-    for name, text in strings.items():
-        click.echo(
-            f"Connect to {name}, with the password in services/{name}/app-password:\n  {text}"
-        )
+    for name in strings:
+        click.echo(f"Connect to {name}, with the password in services/{name}/app-password:")
+        show_drivers(connection_settings(deployment, name))
+        click.echo(f"  `coordctl service connection {name}` prints this again, with any read port.")

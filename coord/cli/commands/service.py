@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from coord.cli.commands.connection import connection
 from coord.cli.commands.deploy import delete_data_option, yes_option
 from coord.cli.options import CliSettings, CommandGroup, ProgramCommand
 from coord.cli.output.prompts import confirm_or_exit
@@ -25,6 +26,9 @@ dbname_option = click.option(
 @click.group(cls=CommandGroup)
 def service() -> None:
     """Add, remove and maintain the programs and databases of a cluster's directory."""
+
+
+service.add_command(connection)
 
 
 @service.command(cls=ProgramCommand)

@@ -1,0 +1,169 @@
+"""Connection settings in the form that each common driver takes.
+
+scripts/long/test-drivers tries them with new and old versions of the drivers.
+"""
+
+import json
+import shlex
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from coord.net.addresses import join_address, parse_ip
+
+CONNECT_TIMEOUT_S: Final = 5
+"""Without one, a client waits for minutes for a host that is down, before it tries the next."""
+_SURVIVE: Final = (
+    "To survive that host's loss, give the service a virtual IP, or run `coordctl router` on the "
+    "application's host and connect to 127.0.0.1."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    user: str
+    """Also the database's name."""
+    addresses: list[tuple[str, int]]
+    """For drivers that take a list. Never empty."""
+    virtual: tuple[str, int] | None
+    """An address that moves with the primary."""
+    routed: bool
+    """Whether `addresses` are those of routers."""
+    pooled: bool
+    ca: str
+    """The path of the CA's certificate. Empty without TLS."""
+
+    @property
+    def listed(self) -> str:
+        return ",".join(join_address(*address) for address in self.addresses)
+
+    @property
+    def single(self) -> tuple[str, int]:
+        return self.virtual or self.addresses[0]
+
+    @property
+    def has_standbys(self) -> bool:
+        """Whether the driver has to find the primary among `addresses`."""
+        return not (self.routed or self.virtual) and len(self.addresses) > 1
+
+    @property
+    def single_note(self) -> str:
+        is_exposed = not self.virtual and len(self.addresses) > 1
+        return f"It takes only one host. {_SURVIVE}" * is_exposed
+
+
+@dataclass(frozen=True, slots=True)
+class DriverSettings:
+    text: str
+    """One line: a URL, a command, or an expression in the driver's language."""
+    notes: tuple[str, ...]
+
+
+def driver_settings(database: str, target: Target) -> dict[str, DriverSettings]:
+    """Leaves out the drivers that could not find the primary."""
+    if database == "postgres":
+        return _for_postgres(target)
+    return {} if target.has_standbys else _for_mysql(database, target)
+
+
+def _for_postgres(target: Target) -> dict[str, DriverSettings]:
+    user, pooled = target.user, target.pooled
+    tls = {"sslmode": "verify-full", "sslrootcert": target.ca} if target.ca else {}
+    primary = {} if target.routed else {"target_session_attrs": "read-write"}
+    libpq = {"connect_timeout": CONNECT_TIMEOUT_S, **primary, **tls}
+    hosts, ports = (",".join(map(str, part)) for part in zip(*target.addresses, strict=True))
+    url = _url(f"postgresql://{user}@{target.listed}/{user}", **libpq)
+    sqlalchemy = _url(f"{user}@/{user}", host=hosts, port=ports, **libpq)
+    unprepared = "Pass prepare_threshold=None to psycopg, because the router pools." * pooled
+    old = (len(target.addresses) > 1) * (
+        "Early versions of psycopg 3, such as Debian 12's, give up when the first host times out. "
+        "Use 3.2 or later, or psycopg2."
+    )
+    django = _django("postgresql", user, hosts, ports, libpq)
+    jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S, **tls}
+    if not target.routed:
+        jdbc["targetServerType"] = "primary"
+    if pooled:
+        django["DISABLE_SERVER_SIDE_CURSORS"] = True
+        jdbc["prepareThreshold"] = 0
+    # asyncpg sends parameters that it does not know to the server, and has no timeout per host.
+    asyncpg = _url(
+        f"postgresql://{user}@{join_address(*target.virtual) if target.virtual else target.listed}"
+        f"/{user}",
+        **(primary if target.has_standbys else {}),
+        **tls,
+    )
+    found = {
+        "psql": _settings(url),
+        "psycopg": _settings(url, unprepared, old),
+        "sqlalchemy": _settings(f"postgresql+psycopg://{sqlalchemy}", unprepared, old),
+        "sqlalchemy-psycopg2": _settings(f"postgresql+psycopg2://{sqlalchemy}"),
+        "django": _settings(repr(django), old),
+        "asyncpg": _settings(
+            asyncpg,
+            "It needs version 0.28 or later." * target.has_standbys,
+            "Pass statement_cache_size=0, because the router pools." * pooled,
+            f"It does not get past a host that is silent. {_SURVIVE}" * bool(target.single_note),
+        ),
+        "jdbc": _settings(_url(f"jdbc:postgresql://{target.listed}/{user}", **jdbc)),
+    }
+    if not target.has_standbys:
+        # Without ssl.host, it checks the certificate of an IP address for the name localhost.
+        found["node-postgres"] = _for_node(target, f"host: {json.dumps(target.single[0])}")
+    return found
+
+
+def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
+    user, ca, (host, port), note = target.user, target.ca, target.single, target.single_note
+    login = {"host": host, "port": port, "user": user, "database": user}
+    command = [database, "--protocol=tcp", *(f"--{key}={value}" for key, value in login.items())]
+    jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S * 1000}
+    if database == "mariadb":
+        scheme, verify, jdbc_note = "mariadb:sequential", "--ssl-verify-server-cert", ""
+        # Connector/J 2 ignores sslMode.
+        jdbc |= {"sslMode": "verify-full", "serverSslCert": ca, "useSsl": "true"} if ca else {}
+    else:
+        scheme, verify = "mysql", "--ssl-mode=VERIFY_IDENTITY"
+        jdbc |= {"failOverReadOnly": "false"} | ({"sslMode": "VERIFY_IDENTITY"} if ca else {})
+        jdbc_note = f"Add {ca} to Java's trust store." * bool(ca)
+    command += [f"--ssl-ca={ca}", verify] if ca else []
+    pymysql = {"ssl": {"ca": ca}} if ca else {}
+    mysqlclient = {"ssl_mode": "VERIFY_IDENTITY", **pymysql} if ca else {}
+    old = bool(ca) * (
+        "If mysqlclient refuses ssl_mode, as Debian's 1.4 does, replace that with "
+        "read_default_file, which names a file with the lines [client] and ssl-verify-server-cert=1."
+    )
+    unchecked = bool(ca and parse_ip(host)) * (
+        "It cannot check an IP address, so it accepts the certificate of any database of this "
+        "cluster."
+    )
+    sqlalchemy = f"mysql+pymysql://{user}@{join_address(host, port)}/{user}"
+    return {
+        database: _settings(shlex.join([*command, "--password"]), note),
+        "pymysql": _settings(repr({**login, **pymysql}), note),
+        "mysqlclient": _settings(repr({**login, **mysqlclient}), note, old),
+        "sqlalchemy": _settings(_url(sqlalchemy, ssl_ca=ca) if ca else sqlalchemy, note),
+        "django": _settings(repr(_django("mysql", user, host, str(port), mysqlclient)), note, old),
+        "mysql2": _for_node(target, "verifyIdentity: true", unchecked),
+        "jdbc": _settings(_url(f"jdbc:{scheme}://{target.listed}/{user}", **jdbc), jdbc_note),
+    }
+
+
+def _for_node(target: Target, verify: str, note: str = "") -> DriverSettings:
+    host, port, user, ca = map(json.dumps, (*target.single, target.user, target.ca))
+    tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" * bool(target.ca)
+    text = f"{{host: {host}, port: {port}, user: {user}, database: {user}{tls}}}"
+    return _settings(text, target.single_note, note)
+
+
+def _django(engine: str, user: str, host: str, port: str, options: object) -> dict[str, object]:
+    login = {"NAME": user, "USER": user, "HOST": host, "PORT": port}
+    return {"ENGINE": f"django.db.backends.{engine}", **login, "OPTIONS": options}
+
+
+def _url(base: str, /, **query: object) -> str:
+    return f"{base}?{urlencode(query, safe='/,:', quote_via=quote)}" if query else base
+
+
+def _settings(text: str, *notes: str) -> DriverSettings:
+    return DriverSettings(text, tuple(filter(None, notes)))

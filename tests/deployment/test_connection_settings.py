@@ -1,0 +1,71 @@
+"""`coordctl service connection`. tests/databases/test_drivers.py tries the real drivers."""
+
+import json
+from unittest.mock import patch
+
+import pytest
+from cryptography import x509
+
+from coord.config import certs, load
+from coord.deployment import database_tls, inventory
+from coord.deployment.edits import all_or_nothing
+from tests.support.directories import coordctl
+
+
+def generate(folder, options):
+    coordctl(folder, "init shop 10.0.0.1")
+    coordctl(folder / "shop", f"service add orders --host n1 --host n2=10.0.0.2 {options}")
+    return folder / "shop"
+
+
+def printed(directory):
+    return json.loads(coordctl(directory, "service connection orders -o json"))
+
+
+@pytest.mark.parametrize("database", ["postgres", "mariadb", "mysql"])
+def test_each_form_has_its_port_and_all_hosts_or_a_remedy(tmp_path, database):
+    shop = generate(tmp_path, f"--database {database} --router 6432 --read-router 6433")
+    found, text = printed(shop), coordctl(shop, "service connection orders")
+    assert (shop / found["password_file"]).read_text().strip() not in text
+    for kind, port in (("write", "6432"), ("read", "6433")):
+        for one in found[kind].values():
+            assert port in one["text"]
+            assert all(part in text for part in (one["text"], *one["notes"]))
+            assert "10.0.0.2" in one["text"] or "virtual IP" in one["notes"][0]
+    assert found["read"]["jdbc"]["text"] in coordctl(shop, "service connection orders JDBC --read")
+
+
+def test_without_a_router_the_driver_has_to_find_the_primary(tmp_path):
+    shop = generate(tmp_path, "--database postgres")
+    for one in printed(shop)["write"].values():
+        assert "read-write" in one["text"] or "=primary" in one["text"]
+    assert "needs a router" in coordctl(shop, "service connection orders node-postgres", 1)
+    assert "no read router" in coordctl(shop, "service connection orders --read", 1)
+    assert "no service 'web'" in coordctl(shop, "service connection web", 1)
+
+
+def test_a_driver_without_failover_gets_the_virtual_ip(tmp_path):
+    shop = generate(tmp_path, "--database postgres --router 6432 --virtual-ip 10.0.0.100/24")
+    assert coordctl(shop, "service connection orders asyncpg") == (
+        "postgresql://orders@10.0.0.100:6432/orders"
+        f"?sslmode=verify-full&sslrootcert={shop}/certs/ca.crt\n"
+    )
+
+
+def test_older_certificates_get_a_warning_and_are_replaced(tmp_path):
+    with patch.object(database_tls, "_LOOPBACK", ()):
+        shop = generate(tmp_path, "--database postgres")
+    assert "service secure orders" in coordctl(shop, "service connection orders")
+    (service,) = inventory.read(inventory.find(shop), load(shop / "cluster.toml")).services
+    with all_or_nothing() as edits:
+        database_tls.DatabaseTls(shop, service).issue_certificates(edits)
+    assert "service secure" not in coordctl(shop, "service connection orders")
+
+
+def test_a_servers_address_is_also_a_dns_name_for_libpq_14(tmp_path):
+    certs.create_authority(tmp_path)
+    certs.issue(tmp_path, "db", kind="server", hosts=["10.0.0.1", "db.example"])
+    renewed = x509.load_pem_x509_certificate(certs.renew(tmp_path, "db")[0].read_bytes())
+    names = renewed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert names.get_values_for_type(x509.DNSName) == ["10.0.0.1", "db.example"]
+    assert len(names) == 3
