@@ -131,7 +131,7 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
     mysqlclient = {"ssl_mode": "VERIFY_IDENTITY", **pymysql} if ca else {}
     old = bool(ca) * (
         "If mysqlclient refuses ssl_mode, as Debian's 1.4 does, replace that with "
-        "read_default_file, which names a file with the lines [client] and ssl-verify-server-cert=1."
+        "read_default_file, naming a file with the lines [client] and ssl-verify-server-cert=1."
     )
     unchecked = bool(ca and parse_ip(host)) * (
         "It cannot check an IP address, so it accepts the certificate of any database of this "
