@@ -43,7 +43,7 @@ def test_a_run_has_its_tiers_and_names_the_others(tmp_path, tiers, passed, left_
         text=True,
     )
     assert re.findall(r"::test_(\w+) PASSED", output) == passed.split()
-    assert re.findall(r"^(\w+) +\./scripts/", output, re.M) == left_out.split()
+    assert re.findall(r"^(\w+) +\./scripts/", output, re.M) == [*left_out.split(), "applications"]
     assert "skipped" not in output
 
 

@@ -11,6 +11,7 @@ COMMANDS = {
     "extended": "scripts/long/test-extended",
     "matrix": "scripts/long/test-database-matrix",
     "life_cycle": "scripts/long/test-life-cycle",
+    "applications": "scripts/long/test-applications",
 }
 """Each tier, and the command that runs it. docs/development/contributing.md describes them."""
 REGULAR = ("unit", "smoke", "system")
@@ -53,6 +54,10 @@ def chosen_tiers(config):
     return set(config.getoption("tier") or REGULAR)
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", f"applications: only {COMMANDS['applications']} runs it")
+
+
 def pytest_addoption(parser):
     parser.addoption(
         "--tier",
@@ -87,4 +92,4 @@ def pytest_terminal_summary(terminalreporter, config):
     if left_out := [tier for tier in COMMANDS if tier not in chosen_tiers(config)]:
         terminalreporter.section("tiers left out, and the commands that run them")
         for tier in left_out:
-            terminalreporter.line(f"{tier:12}./{COMMANDS[tier]}")
+            terminalreporter.line(f"{tier:14}./{COMMANDS[tier]}")

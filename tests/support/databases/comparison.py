@@ -66,6 +66,7 @@ class DebianServer:
     def __init__(self, cluster):
         if not cluster.bin.is_relative_to("/usr"):
             pytest.skip(f"{cluster.bin} is not from Debian")
+        self.cluster = cluster
         kind, home, port = cluster.database, cluster.mkdir("debian"), cluster.free_port()
         start = self._start_postgres if kind == "postgres" else self._start_mariadb
         self.admin = start(cluster, home, port)
@@ -112,7 +113,7 @@ class GeneratedGroup:
     """From `coordctl service add`, with one node. The application goes through a router."""
 
     def __init__(self, cluster):
-        self._cluster = cluster
+        self.cluster = cluster
         self.directory = cluster.dir / "shop"
         coordctl(cluster.dir, "init shop 127.0.0.1")
         tolerate_delays(self.directory)
@@ -165,7 +166,7 @@ class GeneratedGroup:
         return self.admin_of(self.primary())
 
     def admin_of(self, name):
-        kind, home = self._cluster.database, self._home(name)
+        kind, home = self.cluster.database, self._home(name)
         socket = home if kind == "postgres" else home / "data/server.sock"
         port = self._local.ports["5432"]  # A part of the name of PostgreSQL's socket.
         return Login(kind, str(socket), port, "coord", self._password("password"))
@@ -176,7 +177,7 @@ class GeneratedGroup:
         ]
 
     def clone(self, name):
-        done = self._cluster.run(*self._agent(name), "reinit", "--yes")
+        done = self.cluster.run(*self._agent(name), "reinit", "--yes")
         assert done.returncode == 0, done.stderr
         wait_for(lambda: name in self.recloned(), timeout=240)
         self.wait_until_healthy()
