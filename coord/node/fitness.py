@@ -19,12 +19,14 @@ class Fitness:
         self._raft_term = 0
 
     def is_unfit(self, state: State, handle: Handle) -> bool:
-        """A new leader keeps its predecessor's verdict until the member's report arrives."""
+        """A member is unfit before its first heartbeat. A new leader keeps its predecessor's
+        verdict until the member's report arrives."""
         session = state.sessions.get(handle)
         if session is None:
             return False
         if not self._leader.has_report(handle):
-            return handle in self._unfit
+            is_new = not session.lock and state.renewed[handle][0] == session.opened_index
+            return is_new or handle in self._unfit
         report = self._leader.reports.get(handle, NO_REPORT)
         group = state.groups[session.group]
         step = group.restart.step if group.restart and group.restart.moving else None

@@ -392,9 +392,8 @@ async def test_a_running_node_reports_to_all_and_again_to_a_peer_that_connects(n
     assert [to for to, _ in node.talk("node_report")] == ["n2", "n3", "n3"]
     own = node.talk("node_report")[-1][1]
     assert (own.node, own.zone, own.streams, own.applied_index) == ("n1", "z", 1, 3)
-    await node.deliver(node_report={"node": "n2", "role": "leader", "unfit": [1]})
+    await node.deliver(node_report={"node": "n2", "role": "leader"})
     assert [report.node for report in node.coordinator.nodes()] == ["n1", "n2"]
-    assert node.coordinator.is_unfit(1)
     assert node.coordinator.nodes_silent_ms()["n3"] == -1
     assert node.coordinator.header() == Header(
         cluster_id="c", node="n1", applied_index=3, raft_term=RAFT_TERM, leader="n2"
@@ -407,6 +406,14 @@ async def test_the_replicated_roster_replaces_the_configured_one(node):
     roster = replace(initial_roster(["n1", "n4"]), epoch=1)
     await node.apply(c.SetNodes(request_id="", roster=roster))
     assert node.coordinator.roster == roster
+
+
+async def test_a_member_is_unfit_before_its_first_heartbeat_and_if_the_leader_says_so(node):
+    assert node.coordinator.is_unfit(1)
+    await node.apply(c.Renew(handles=(1,), sequences=(1,)))
+    assert not node.coordinator.is_unfit(1)
+    await node.deliver(node_report={"node": "n2", "role": "leader", "unfit": [1]})
+    assert node.coordinator.is_unfit(1)
 
 
 async def test_a_leader_announces_an_unfit_member_at_once(leader):
