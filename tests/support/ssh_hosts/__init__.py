@@ -18,6 +18,7 @@ set -e
 mount -t tmpfs none "$1"
 for folder in /etc /opt /usr/local /usr/sbin /var/lib /var/tmp; do
   mkdir -p "$1/upper$folder" "$1/work$folder"
+  chmod --reference=$folder "$1/upper$folder"
   layers="lowerdir=$folder,upperdir=$1/upper$folder,workdir=$1/work$folder"
   mount -t overlay none -o "$layers" $folder
 done
