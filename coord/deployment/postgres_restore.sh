@@ -29,35 +29,47 @@ is_irreplaceable() {
 
 restore_postgres() {
   local file status=0
-  file=$(mktemp /var/tmp/coord-restore.XXXXXX)
+  file=$(mktemp "$data/pgsql_tmp.XXXXXX") # A clone skips such names.
   exec 3>"$file"
   rm "$file"
   cat >&3
   clean_up
   trap clean_up EXIT
   create_missing_roles
+  warn_of_subscriptions
   if is_irreplaceable; then
     restore_in_place
     return
   fi
   create_database
-  unpack | load 2>/dev/null || status=$?
+  load unpack 2>/dev/null || status=$?
   if ((status == 3)); then # A statement has failed.
     drop_database "$new"
     create_database
-    unpack_for_broken_objects | load
+    load unpack_for_broken_objects
   elif ((status)); then
     echo "the file is damaged, or the server has stopped" >&2
     exit 1
   fi
   copy_extension_owners || true # The present database may be missing or damaged.
-  load <<<ANALYZE 2>/dev/null || true # Autovacuum does what is left.
+  load echo "ANALYZE;" 2>/dev/null || true # Autovacuum does what is left.
   trap - EXIT
 }
 
-# Only the commit in `replace_database` needs to wait for the disk and the standbys.
+# Runs what the given command prints. Only the last commit waits for the disk and the standbys.
+# Without it, a crash of the server could leave `replace_database` an incomplete database.
 load() {
-  PGOPTIONS+=' -c synchronous_commit=off' sql_in "$new"
+  { "$@" && echo 'SET synchronous_commit = on; SELECT lo_unlink(lo_create(0));'; } |
+    PGOPTIONS+=' -c synchronous_commit=off' sql_in "$new"
+}
+
+# A subscription discards the changes of tables that it does not know, and reports no error.
+warn_of_subscriptions() {
+  sql_in postgres >&2 <<'SQL'
+SELECT format('WARNING:  after a restore, the subscription %I discards all changes until you empty '
+  'its tables and run ALTER SUBSCRIPTION %1$I REFRESH PUBLICATION', subname)
+FROM pg_subscription JOIN pg_database db ON db.oid = subdbid WHERE datname = :'name'
+SQL
 }
 
 # A backup names roles, but does not define them. `clean_up` drops those that prove unnecessary.
@@ -153,7 +165,7 @@ mark_attempts() {
 
 # A backup does not have them, no statement sets them, and only its owner can update an extension.
 copy_extension_owners() {
-  sql_in "$name" 2>/dev/null <<'SQL' | load
+  sql_in "$name" 2>/dev/null <<'SQL' | load cat
 SELECT format($$WITH changed AS (
     UPDATE pg_extension SET extowner = %s WHERE extname = %L AND extowner = 10 RETURNING tableoid, *)
   INSERT INTO pg_shdepend SELECT db.oid, changed.tableoid, changed.oid, 0, 'pg_authid'::regclass, extowner, 'o'

@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -141,6 +142,29 @@ def test_a_failed_restore_changes_nothing(server):
 
 
 @pytest.mark.matrix
+def test_a_crash_after_the_load_loses_no_rows(server, monkeypatch):
+    server.sql("CREATE TABLE t AS SELECT 1 n")
+    server.database().save(server.file)
+    stream = server.stream
+    query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"
+    ((writer,),) = server.sql(query)
+    server.sql("CHECKPOINT")  # The writer is then idle, and holds no lock.
+
+    def load_and_crash(*arguments):
+        monkeypatch.setattr(server, "stream", stream)
+        os.kill(writer, signal.SIGSTOP)
+        try:
+            return stream(*arguments)
+        finally:
+            os.kill(writer, signal.SIGKILL)
+            wait_for(lambda: server.sql(query) not in ([], [(writer,)]))
+
+    monkeypatch.setattr(server, "stream", load_and_crash)
+    server.database().restore(server.file)
+    assert server.sql("TABLE t") == [(1,)]
+
+
+@pytest.mark.matrix
 def test_a_restore_names_what_it_cannot_keep(server):
     server.sql(
         AWKWARD
@@ -156,6 +180,7 @@ def test_a_restore_names_what_it_cannot_keep(server):
     warnings = server.database().restore(server.file)
     for name in ("orphans_n_fkey", "public.ratio", "TRIGGER refuse", '"An, other"', "consumer"):
         assert name in warnings
+    assert "feed REFRESH PUBLICATION" in warnings
     assert server.sql("TABLE orphans") == [(0,)]
     assert server.sql("SELECT count(*) FROM pg_database") == [(4,)]
     server.sql("ALTER SUBSCRIPTION feed DISABLE")
