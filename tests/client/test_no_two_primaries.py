@@ -253,8 +253,8 @@ MUTANTS = {
         "holder_deadline_ms(now,",
     ),
     "it is shorter than the coordinator's wait, for clocks that drift": (
-        "self.lease_ms, self._drift_ppm)",
-        "self.lease_ms, 0)",
+        "sent.at_ms, self.lease_ms, self._drift_ppm)",
+        "sent.at_ms, self.lease_ms, 0)",
     ),
     "a term that was given up is never accepted again": (
         "term > self._given_up.get(slot, 0) and",
