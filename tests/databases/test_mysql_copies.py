@@ -165,6 +165,20 @@ def test_an_existing_group_keeps_its_format_and_a_refused_clone_says_why(make_cl
     wait_for(lambda: cluster.warning("statement_replication"))
 
 
+@pytest.mark.databases(matrix=["mysql"])
+def test_the_clone_plugin_empties_no_table(make_cluster):
+    cluster = make_cluster(lease="20s")
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a)
+    a.sql(*(f"CREATE TABLE shop.{name} (n int) ENGINE MyISAM" for name in ("unused", "used")))
+    a.sql("INSERT INTO shop.used VALUES (1)")
+    b.start()
+    wait_for(lambda: "`shop`.`used`" in cluster.status() or b.replicating())
+    a.sql("ALTER TABLE shop.used ENGINE InnoDB")
+    catch_up(b, a)
+    assert b.value("SELECT COUNT(*) FROM shop.used") == 1
+
+
 @pytest.mark.databases(matrix=["mariadb", "mysql"])
 class TestBackups:
     def test_one_of_an_earlier_release_is_restored(self, primary, tmp_path):

@@ -23,6 +23,12 @@ RETRY_S: Final = 1.0
 DONOR_ERRORS: Final = frozenset({1158, 1159, 1160, 1161, 3862})
 """The donor or the connection to it failed. A `strict` primary whose commits wait for a standby
 restarts once, so that its first standby can be cloned."""
+NOT_CLONED: Final = (
+    "SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`.`', REPLACE(table_name, '`', '``'), "
+    "'`') AS name FROM information_schema.tables WHERE table_schema != 'mysql' AND UPPER(engine) "
+    "NOT IN ('INNODB', 'MEMORY', 'FEDERATED', 'MRG_MYISAM', 'PERFORMANCE_SCHEMA')"
+)
+"""The tables with durable rows of their own that the clone plugin does not copy."""
 
 
 class MysqlProvisioner(Provisioner):
@@ -40,6 +46,7 @@ class MysqlProvisioner(Provisioner):
 
     async def _copy(self, staging: Staging, source: str) -> None:
         """Only a running server can request a clone, so an empty one is started for it."""
+        await self._refuse_other_engines(source)
         recipient = staging.scratch / "recipient"
         await self._initialize(staging, recipient)
         async with self._temporary_server(staging, recipient, "--skip-log-bin") as socket:
@@ -52,7 +59,16 @@ class MysqlProvisioner(Provisioner):
                         raise
                     log.warning("the clone failed and is retried: %s", error.message)
                 await asyncio.sleep(RETRY_S)
+        await self._refuse_other_engines(source)  # A table may have got its first rows meanwhile.
         write_private(staging.data / Flag.BEHIND, "", self._settings)
+
+    async def _refuse_other_engines(self, source: str) -> None:
+        for row in await self._query(source, NOT_CLONED):
+            if await self._query(source, f"SELECT 1 FROM {row['name']} LIMIT 1"):
+                raise Unavailable(
+                    f"cannot copy {row['name']}: the clone plugin would leave it empty; change its "
+                    "engine to InnoDB, or set clone_command"
+                )
 
     async def _clone_instance(self, staging: Staging, socket: str, source: str) -> None:
         settings = self._settings
