@@ -11,7 +11,6 @@ from typing import Any, Final
 from coord.sqldump import CLONE_MARK, FIRST_LINE, PENDING, tables, views
 from coord.sqldump.programs import LOAD_SETTINGS, Programs
 from coord.sqldump.session import (
-    LOCK_WAIT_S,
     DumpError,
     Name,
     Session,
@@ -22,7 +21,8 @@ from coord.sqldump.session import (
 from coord.sqldump.tables import Column, Table
 
 ATTEMPTS: Final = 6
-OTHER_BACKUP_S: Final = 60
+START_ATTEMPTS: Final = 12
+"""For the end of another backup's start. One long wait would hold up all changes of definitions."""
 HEADER: Final = f"""{FIRST_LINE}{LOAD_SETTINGS}\
 SET autocommit = 1, foreign_key_checks = 0, innodb_strict_mode = 0;
 /*M! SET check_constraint_checks = 0, max_statement_time = 0, binlog_format = ROW */;
@@ -88,8 +88,15 @@ class Snapshot:
     def _block_definitions(self) -> Session:
         session = self._connect()
         if session.mariadb:
-            session.query(f"SET lock_wait_timeout = {OTHER_BACKUP_S}", "BACKUP STAGE START")
-            session.query(f"SET lock_wait_timeout = {LOCK_WAIT_S}", "BACKUP STAGE BLOCK_DDL")
+            for attempts_left in reversed(range(START_ATTEMPTS)):
+                try:
+                    with copying("the definitions"):
+                        session.query("BACKUP STAGE START")
+                    break
+                except DumpError as error:
+                    if not (error.temporary and attempts_left):
+                        raise
+            session.query("BACKUP STAGE BLOCK_DDL")
         else:
             session.query("LOCK INSTANCE FOR BACKUP")
         return session

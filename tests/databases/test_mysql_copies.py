@@ -210,3 +210,14 @@ class TestBackups:
         with pytest.raises(HostError, match=r"cannot copy .*`d`\.`x`"):
             service_database(primary, "d").save(tmp_path / "dump")
         assert not list(tmp_path.iterdir())
+
+
+def test_a_backup_that_waits_for_a_lock_lets_definitions_change(make_cluster, tmp_path):
+    cluster = make_cluster(lease="20s")
+    cluster.bootstrap(a := cluster.a)
+    with ThreadPoolExecutor() as pool, a.connect() as locker, a.connect(read_timeout=90) as other:
+        locker.query("LOCK TABLE shop.t WRITE")
+        backup = pool.submit(service_database(a, "shop").save, tmp_path / "dump")
+        wait_for(lambda: "Waiting for" in str(a.sql("SHOW PROCESSLIST")))
+        other.query("SET STATEMENT lock_wait_timeout = 20 FOR CREATE TABLE shop.u (n int)")
+    backup.result()
