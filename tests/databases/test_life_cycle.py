@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from functools import cache, partial
 from pathlib import Path
 
@@ -308,22 +308,34 @@ def test_the_administration_guide_works(site):
     assert site.sql("SELECT count(*) FROM v") == [2]
 
 
+@contextmanager
+def stalled_backups(site):
+    """Holds up backups of `orders` on the present primary. Yields the SQL that finds them."""
+    primary = site.run("role orders").strip()
+    if site.cluster.database == "postgres":
+        login = {"user": "orders", "password": site.secret(), "sslmode": "require"}
+        with closing(site.servers[primary].connect(dbname="orders", **login)) as session:
+            session.execute("BEGIN; LOCK t")
+            yield "pg_locks WHERE NOT granted"
+        return
+    # A locked table would hold up the backups of every database, so the reader stalls instead.
+    site.sql("CREATE TABLE big (filler longtext)")
+    site.sql("INSERT INTO big VALUES " + ", ".join(["(repeat('x', 1000000))"] * 9))
+    site.hosts.path(primary, "/opt/coord/bin/python").write_text(
+        "#!/bin/bash\nset -o pipefail\n[[ $3 == coord.sqldump ]] || exit 0\n"
+        f'{sys.executable} "$@" | (while [[ -e /run/stall-$5 ]]; do sleep 0.2; done; cat)\n'
+    )
+    (stall := site.hosts.path(primary, "/run/stall-orders")).touch()
+    try:
+        yield 'information_schema.processlist WHERE info LIKE "%big%" AND id != CONNECTION_ID()'
+    finally:
+        stall.unlink()
+
+
 def test_a_backup_blocks_nothing_and_outlasts_a_switchover(site):
     site.deploy()
     site.run("service sql orders 'CREATE DATABASE other'")
-    if site.cluster.database == "postgres":
-        lock, waiting = "BEGIN; LOCK t", "pg_locks WHERE NOT granted"
-        login = {"dbname": "orders", "sslmode": "require"}
-    else:
-        lock, waiting = (
-            "LOCK TABLE t WRITE",
-            'information_schema.processlist WHERE state LIKE "%metadata lock"',
-        )
-        login = {"database": "orders", "ssl": {"ca": str(site.directory / "certs/ca.crt")}}
-    primary = site.servers[site.run("role orders").strip()]
-    session = primary.connect(user="orders", password=site.secret(), **login)
-    with ThreadPoolExecutor() as pool, closing(session):
-        session.cursor().execute(lock)
+    with ThreadPoolExecutor() as pool, stalled_backups(site) as waiting:
         first = pool.submit(site.shell, "coordctl service backup orders first.dump")
         query = f"service sql orders 'SELECT 4242 FROM {waiting}'"
         wait_for(lambda: "4242" in site.run(query), timeout=300)
@@ -332,7 +344,7 @@ def test_a_backup_blocks_nothing_and_outlasts_a_switchover(site):
         site.run("group set orders --release-timeout 10s")
         assert not first.done()
         site.eventually("switchover orders")
-        first.result()
+    first.result()
     site.sql("DELETE FROM t")
     site.run("service restore orders first.dump --yes --discard")
     assert site.sql("SELECT n FROM t") == [1]
