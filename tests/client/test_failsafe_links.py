@@ -23,6 +23,7 @@ from coord.client.transport.stream import StreamFactory
 from coord.errors import InvalidArgument
 from coord.system import SystemClock, SystemRandomSource
 from tests.support.client.failsafe import TERM, VIEW, B
+from tests.support.ports import free_port
 from tools.polling import eventually
 
 NODES = ["127.0.0.1:7101"]
@@ -131,8 +132,7 @@ def test_a_forked_child_does_not_keep_the_incarnation(tmp_path):
 
 @pytest.mark.parametrize("delay_s", [0, 0.001, 0.003, 0.01])
 async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s):
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        address = probe.getsockname()
+    address = ("127.0.0.1", free_port())
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
     pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
 

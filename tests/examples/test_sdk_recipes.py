@@ -4,7 +4,6 @@ import json
 import os
 import re
 import signal
-import socket
 import sqlite3
 import time
 from contextlib import closing, contextmanager
@@ -16,6 +15,7 @@ import pytest
 import coord.sync
 import coord.testing
 from tests.support.client.programs import Programs
+from tests.support.ports import free_port
 from tools.polling import TIMEOUT_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -84,12 +84,6 @@ def wait_for_members(client, count, server):
 
 def primary_pid(client):
     return int(client.primary("payments").member.rpartition("-")[2])
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def get(port, path="/"):

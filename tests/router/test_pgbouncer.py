@@ -13,7 +13,8 @@ from coord.errors import ConfigError
 from coord.router.pgbouncer import LOGIN_DELAY_MS
 from coord.router.pgbouncer_config import Configuration
 from tests.support import pki
-from tests.support.pgbouncer import PASSWORD, free_port, make_settings, server, start, value
+from tests.support.pgbouncer import PASSWORD, make_settings, server, start, value
+from tests.support.ports import free_port
 from tools.harness.processes import with_descendants
 from tools.polling import eventually
 

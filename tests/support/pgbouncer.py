@@ -3,7 +3,6 @@
 import asyncio
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 from contextlib import AsyncExitStack
@@ -18,16 +17,12 @@ from coord.router.pgbouncer_config import Configuration
 from coord.router.settings import RouterSettings
 from tests.support import pki
 from tests.support.fencing.postgres import program
+from tests.support.ports import free_port
 from tools.polling import eventually
 
 PASSWORD = "only-for-tests"
 ACCOUNT = "postgres" if os.geteuid() == 0 else None
 WHERE = "SELECT host(inet_server_addr())"
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
 
 
 class Server:
