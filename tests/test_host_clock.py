@@ -251,7 +251,7 @@ def test_a_setting_that_names_no_clock_is_an_error(machine, setting):
     before = len(os.listdir("/proc/self/fd"))
     with pytest.raises(InvalidArgument, match='"off"'):
         member_clock(setting)
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert len(os.listdir("/proc/self/fd")) <= before  # Earlier tests' may close meanwhile.
 
 
 @pytest.mark.slow

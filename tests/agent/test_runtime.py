@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,12 +28,16 @@ restarts = 0
 """
 
 
-def connections(pid: int) -> list[str]:
-    """The remote addresses of a process's TCP connections."""
-    open_files = [os.readlink(file) for file in Path(f"/proc/{pid}/fd").iterdir()]
+def connections(pid: int) -> set[str]:
+    """The inodes of a process's TCP connections. The kernel may skip or repeat a row of its table
+    while other connections change."""
+    open_files = []
+    for file in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            open_files.append(os.readlink(file))
     tables = [Path(f"/proc/{pid}/net/{kind}").read_text() for kind in ("tcp", "tcp6")]
     rows = [line.split() for table in tables for line in table.splitlines()[1:]]
-    return [row[2] for row in rows if row[3] == "01" and f"socket:[{row[9]}]" in open_files]
+    return {row[9] for row in rows if row[3] == "01" and f"socket:[{row[9]}]" in open_files}
 
 
 async def streams(endpoint: str) -> int:
@@ -60,7 +65,7 @@ async def test_a_failing_member_does_not_affect_the_others(agent_group: Any, clu
             return state if actual == (*wanted, "none") else {}
 
         before = await eventually(lambda: roles("primary", "primary", "primary"))
-        assert len(connections(before["agent"])) == 1
+        assert len(await eventually(lambda: connections(before["agent"]))) == 1
         crashing, unguarded, unaffected, lost = before["members"]
         assert "nowhere" in lost["trouble"]
         assert await streams(agents.endpoints[0]) == 1

@@ -184,8 +184,11 @@ async def until_more(outcomes, name):
 
 
 def children_of(pid):
-    tasks = Path(f"/proc/{pid}/task").iterdir()
-    return [int(child) for task in tasks for child in (task / "children").read_text().split()]
+    found = []
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # The thread has ended.
+            found += map(int, (task / "children").read_text().split())
+    return found
 
 
 def has_ended(pid):
