@@ -44,7 +44,8 @@ async def identity(cluster):
 
 
 async def members(cluster):
-    return [member.id for member in (await cluster.status("n1")).groups[0].members]
+    status = await eventually(lambda: cluster.status("n1"))
+    return [member.id for member in status.groups[0].members]
 
 
 async def rebuild(cluster):

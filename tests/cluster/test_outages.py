@@ -9,6 +9,7 @@ import coord
 from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import invoke_coordctl
 from tests.support.cluster.monitoring import firing_alerts, get, until_page_has
+from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +31,7 @@ async def test_a_new_cluster_says_which_nodes_it_waits_for(tmp_path):
         for node, other in ((n1, "n2"), (n2, "n1")):
             await until_page_has(node, "/v1/status", f"node {other} is waiting for n3")
             await until_page_has(node, "/readyz", "waiting for n3")
-        assert "missing=n3" in (tmp_path / "n1.log").read_text()
+        await eventually(lambda: "missing=n3" in (tmp_path / "n1.log").read_text())
         status = (await invoke_coordctl(cluster, "status")).stdout
         assert "2 of 3 nodes up, waiting for n3" in status
         assert re.findall(r"^n\d +(\w+)", status, re.M) == ["waiting", "waiting", "unreachable"]
@@ -44,7 +45,13 @@ async def test_a_new_cluster_says_which_nodes_it_waits_for(tmp_path):
         await until_page_has(n1, "/v1/status", '"condition": "ok"')
         for node in cluster.running:
             await until_page_has(node, "/metrics", 'coord_group_idle{group="orders"} 1')
-        assert await firing_alerts(cluster) == set()
+
+        async def no_alert_fires():
+            assert await firing_alerts(cluster) == set()
+            return True
+
+        # One follower's report can reach the other later than the leader's entries.
+        await eventually(no_alert_fires, ignoring=(AssertionError,))
     finally:
         await cluster.close()
 

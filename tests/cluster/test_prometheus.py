@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import aiohttp
 import pytest
@@ -84,6 +85,11 @@ async def until(call, text, expected):
     await eventually(reached, interval_s=0.1, ignoring=(aiohttp.ClientError,))
 
 
+async def rules_are_healthy(call):
+    [group] = (await call("rules"))["groups"]
+    return {rule["health"] for rule in group["rules"]} == {"ok"}
+
+
 async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
     cluster = SecureCluster(tmp_path, GROUPS, require_client_cert=True, pages="token")
     certs = cluster.certs
@@ -100,16 +106,18 @@ async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
             await until(call, "up", ["1"] * 3)
             await until(call, 'coord_standbys{group="payments"}', ["1"] * 3)
             await until(call, "count(count_over_time(coord_quorum[1m]) > 2)", ["3"])
+            await eventually(lambda: rules_are_healthy(call))
             await until(call, f'ALERTS{{alertname!~"{"|".join(MACHINE_ALERTS)}"}}', [])
-            [group] = (await call("rules"))["groups"]
-            assert {rule["health"] for rule in group["rules"]} == {"ok"}
+            assert await rules_are_healthy(call)
 
-            assert await query(call, *panels["Groups without primary"]) == ["0"]
-            assert await query(call, *panels["Live members"]) == ["2"]
-            for title, queries in panels.items():
+            # A scrape that times out removes the node's series until the next one.
+            await until(call, *panels["Groups without primary"], ["0"])
+            await until(call, *panels["Live members"], ["2"])
+            for queries in panels.values():
                 for text in queries:
                     needs_a_failover = re.search(r"coord_\w*failover", text)
-                    assert await query(call, text) or needs_a_failover, title
+                    if not (await query(call, text) or needs_a_failover):
+                        await eventually(partial(query, call, text))
 
         await cluster.kill("n1")
         await cluster.kill("n2")

@@ -57,6 +57,7 @@ async def test_a_standby_that_does_not_replicate_is_unfit_on_every_node(tmp_path
     async with cluster, Member("g", "a", endpoints=cluster.endpoints) as a:
         await a.until_primary()
         async with Member("g", "b", endpoints=cluster.endpoints, address="127.0.0.1:1") as b:
+            await eventually(lambda: all_nodes_agree(served=True))  # After its first heartbeat.
             b.report("failed")
             await eventually(lambda: all_nodes_agree(served=False))
             b.report(replication=STREAMING)

@@ -15,6 +15,7 @@ from coord.core.state import State
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
+from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -119,4 +120,5 @@ async def test_a_lone_survivor_gives_a_backup_with_every_acknowledged_change(
             await asyncio.sleep(0.05)
         assert await save("restarted", "--stale") == from_disk
         # The entries that the backup replayed are still not applied on the node.
-        assert (await cluster.status("n1")).header.applied_index < from_disk.applied
+        status = await eventually(lambda: cluster.status("n1"))
+        assert status.header.applied_index < from_disk.applied
