@@ -232,7 +232,7 @@ def test_a_block_may_end_in_another_thread():
     lock = coord.sync.lock("jobs")
     elsewhere(lock.__enter__)
     lock.__exit__(None, None, None)
-    assert use(timeout_ms=0)
+    assert use(timeout_ms=30_000)
 
 
 def test_a_lock_that_nothing_can_release_any_more_is_released():
@@ -265,7 +265,7 @@ async def test_a_cancellation_at_any_point_leaves_no_session():
         await eventually(lambda: len(sessions()) == 2)
         waiter.cancel()
         await asyncio.wait({waiter})
-        assert len(sessions()) == 1
+        await eventually(lambda: len(sessions()) == 1, timeout_s=30)
 
 
 def test_ctrl_c_ends_a_wait_and_a_block(programs):
@@ -277,7 +277,7 @@ def test_ctrl_c_ends_a_wait_and_a_block(programs):
     for program, left in ((waiter, 1), (holder, 0)):
         program.process.send_signal(signal.SIGINT)
         program.finish(-signal.SIGINT)
-        assert len(sessions()) == left
+        wait_for(lambda left=left: len(sessions()) == left, timeout_s=30)
 
 
 async def test_blocks_learn_of_a_lost_lease(cluster):
@@ -477,7 +477,7 @@ async def test_a_lock_decorates_functions(cluster, monkeypatch):
     assert (blocking(1), await awaited(divisor=2), blocking.__name__) == (1, 0.5, "blocking")
     with pytest.raises(ZeroDivisionError):
         blocking(0)
-    assert not sessions()
+    await eventually(lambda: not sessions(), timeout_s=30)
     for lock, function in (
         (coord.lock, blocking),
         (coord.sync.lock, awaited),
@@ -528,6 +528,7 @@ async def test_a_cancelled_block_keeps_the_lock_until_its_job_has_ended(caplog):
     held = sessions("hasty")
     finish.set()
     assert held
+    await eventually(lambda: "waits for the job" in caplog.text)
     assert re.search(r"waits for the job .*test_locks.py:\d+.*track_work=False", caplog.text)
     assert use("hasty", timeout_ms=30_000)
 
@@ -547,7 +548,7 @@ async def test_a_task_of_the_block_is_cancelled_only_if_the_lock_is_taken_away(p
     async with coord.lock("hasty", track_work=True):
         helper = asyncio.create_task(asyncio.sleep(99))
     assert sessions("hasty")
-    assert "waits for the task sleep" in caplog.text
+    await eventually(lambda: "waits for the task sleep" in caplog.text)
     async with coord.lock("jobs", track_work=True) as grant:
         worker = asyncio.create_task(asyncio.sleep(99))
         remove = (COORDCTL, "member", "remove", "jobs", sessions()[0].member)

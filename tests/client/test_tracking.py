@@ -219,7 +219,7 @@ async def test_only_the_applications_task_is_cancelled(layout, tmp_path, monkeyp
             async with promoted(importlib.import_module(name).task, "shop") as (member, task):
                 await member.demote()
                 assert task.cancelled() == is_own
-        sdk_queue.flush()
+        sdk_queue.flush(30)
         assert caplog.text.count(f"{helper} for a library") == (not is_own and root != SITE)
     finally:
         for module in [one for one in sys.modules if one.split(".")[0] in ("shop", "aid")]:

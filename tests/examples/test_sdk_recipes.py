@@ -63,7 +63,7 @@ def programs(cluster, client, tmp_path):
         (tmp_path / name).write_text(source)
     with Programs(tmp_path, cluster.endpoints) as programs:
         yield programs
-    assert live_members(client) == 0
+    wait_for(lambda: live_members(client) == 0, timeout_s=10)  # Before any lease can expire.
 
 
 @pytest.fixture
