@@ -38,7 +38,7 @@ async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_th
         os.kill(again["pid"], signal.SIGKILL)
         after = await second.until(role="primary")  # Long before a lease of a minute ends.
         assert after["term"] > before["term"]
-        assert "1 restarts in place are used up" in first.log()
+        await eventually(lambda: "1 restarts in place are used up" in first.log())
 
         # Kill the whole agent: the guardian stops the program and reports its exit.
         second.process.kill()
@@ -214,6 +214,7 @@ async def test_on_standby_runs_again_when_the_same_primary_returns(
             standby = await agents.start("b", settings, "--", "sleep", "1000")
             await eventually(lambda: calls.read_text().endswith("to:a\n"))
             pid = (await standby.until(role="standby"))["pid"]
+        await standby.until(primary="")
         os.kill(pid, signal.SIGKILL)
         await eventually(lambda: calls.read_text().endswith("to:\n"))
         async with coord.Member(agents.group, "a", endpoints=agents.endpoints):

@@ -6,6 +6,7 @@ Two programs never run at once, and the same program keeps running if an agent c
 import os
 import socket
 import subprocess
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -126,7 +127,10 @@ async def test_killing_several_processes_at_once_never_leaves_two_programs(
         other = await agents.agent("b", PRIMARY_ONLY)
         await other.until(role="standby")
         before["parent"] = running.process.pid
-        kill(*(before[name] for name in killed))
+        kill(before[killed[0]])
+        for name in killed[1:]:
+            with suppress(ProcessLookupError):  # It ends by itself once the parent is dead.
+                kill(before[name])
         await eventually(lambda: not is_alive(before["pid"]))
 
         async def served() -> bool:

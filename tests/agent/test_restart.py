@@ -166,7 +166,7 @@ async def test_a_single_member_restarts_in_place_and_only_with_consent(agent_gro
         after = await a.status()
         assert after["role"] == "primary"
         assert after["term"] > before["term"]
-        assert starts(agents) == {"a": 2}
+        await eventually(lambda: starts(agents) == {"a": 2})
 
         # A member without an agent is found before anything is restarted.
         async with coord.Member(agents.group, "sdk", endpoints=agents.endpoints):

@@ -64,7 +64,11 @@ async def test_a_failing_member_does_not_affect_the_others(agent_group: Any, clu
             actual = tuple(one["role"] for one in state.get("members", ()))
             return state if actual == (*wanted, "none") else {}
 
-        before = await eventually(lambda: roles("primary", "primary", "primary"))
+        async def informed() -> dict[str, Any]:
+            state = await roles("primary", "primary", "primary")
+            return state if state and state["members"][3]["trouble"] else {}
+
+        before = await eventually(informed)
         assert len(await eventually(lambda: connections(before["agent"]))) == 1
         crashing, unguarded, unaffected, lost = before["members"]
         assert "nowhere" in lost["trouble"]

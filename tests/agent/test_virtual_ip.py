@@ -14,6 +14,7 @@ import pytest
 import coord
 from coord.client.witness import ask
 from coord.errors import Unavailable
+from coord.system.process import process_stat
 from tests.support.agent.lan import ENVIRONMENT, Lan
 from tests.support.processes import children, is_alive
 from tests.support.releases.recordings import RELEASES
@@ -270,6 +271,7 @@ def test_the_hosts_own_address_survives_a_crash_of_the_primary(hosts, group, tmp
     agent = a.until(serving=True)["agent"]
     # With its own address from the start, the member would be primary for too short a time.
     os.kill(agent, signal.SIGSTOP)
+    wait_for(lambda: process_stat(agent).state == "T")  # Until then, its children come and go.
     renewals = [pid for pid in children(agent) if Path(f"/proc/{pid}/comm").read_text() == "ip\n"]
     wait_for(lambda: not any(map(is_alive, renewals)))
     host.sh(f"ip address del {ALONE} dev v0; ip address add {ALONE} dev v0")

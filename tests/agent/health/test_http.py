@@ -176,7 +176,11 @@ async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(agent
         async with await asyncio.start_server(lambda *_: None, "127.0.0.1", port):
             agent = await agents.agent("a", listen(port))
             before = await agent.until(role="primary")
-            assert "cannot listen" in before["http"]
+
+            async def http_state():
+                return (await agent.status()).get("http")
+
+            assert "cannot listen" in await eventually(http_state)
         await agent.until(http=f"127.0.0.1:{port}")
         idle = [
             await asyncio.open_connection("127.0.0.1", port) for _ in range(CONNECTIONS_MAX + 9)
