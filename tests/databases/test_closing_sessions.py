@@ -24,6 +24,7 @@ from tools.chaos.databases.closed_sessions import (
 )
 from tools.harness.databases import SQL_ERRORS, TIMEOUT_S, wait_for
 from tools.harness.servers import GROUP
+from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])]
 
@@ -217,12 +218,20 @@ def test_a_commit_keeps_waiting_for_a_standby(make_cluster, background):
     cluster = make_cluster(synchronous="strict", lease="20s")
     cluster.bootstrap(a := cluster.a, cluster.b)
     cluster.b.crash()
+    waiting = "pg_stat_activity WHERE wait_event = 'SyncRep'"
+    if cluster.database != "postgres":
+        waiting = "information_schema.processlist WHERE info LIKE 'INSERT INTO shop.t%'"
+
+    async def close_only(idle):
+        closing = asyncio.create_task(sessions_of(a.home).close())
+        await eventually(lambda: is_closed(idle))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(closing, 2)
+
     with a.connect() as idle:
         commits = [background(a.insert) for _ in range(3)]
-        assert not wait(commits, 1).done
-        with pytest.raises(TimeoutError):
-            close_sessions(a.home, 2)
-        assert is_closed(idle)
+        wait_for(lambda: a.value(f"SELECT count(*) FROM {waiting}") >= 3)
+        asyncio.run(close_only(idle))
     assert not wait(commits, 0).done
     assert not any(map(is_held, sessions_of(a.home)._sockets().values()))
 

@@ -5,7 +5,7 @@ import os
 import signal
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psycopg
@@ -147,7 +147,8 @@ def test_callers_notice_no_switchover_crash_or_frozen_host(make_cluster):
                 # Slow, because PgBouncer does not check a connection that it has only just opened.
                 in_flight.execute("INSERT INTO shop.t SELECT -1 FROM pg_sleep(1)")
                 for pid in with_descendants([a.process.pid]):
-                    os.kill(pid, signal.SIGSTOP)
+                    with suppress(ProcessLookupError):  # A session has just ended.
+                        os.kill(pid, signal.SIGSTOP)
             with pytest.raises(psycopg.OperationalError):
                 in_flight.commit()
         callers.expect_no_failure()

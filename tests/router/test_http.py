@@ -8,6 +8,7 @@ import pytest
 
 from coord.router.proxy import Server
 from tests.support.router import drain
+from tools.polling import eventually
 
 pytestmark = pytest.mark.needs("haproxy")
 
@@ -101,6 +102,7 @@ async def test_a_drain_leaves_streams_for_the_member_to_end(wire):
 async def test_a_response_that_has_begun_is_waited_for(wire, heads):
     first = await wire.exchange(*heads)
     finishing = asyncio.create_task(wire.proxy.finish(wire.address))
+    await eventually(lambda: wire.proxy._waited_for)
     assert await still_waits(finishing)
     second = await wire.exchange(*heads)
     first.member.write(b"0" + END)
