@@ -17,15 +17,14 @@ def perform(kind: str, duration_ms: int, drill_id: str) -> None:
     if kind == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
     elif kind == "freeze":
-        # A stopped process cannot resume itself, so a helper process sends SIGCONT.
-        seconds = max(duration_ms, 1) / 1000
-        subprocess.Popen(
-            ["/bin/sh", "-c", f"sleep {seconds}; kill -CONT {os.getpid()}"],
+        # A stopped process cannot resume itself, and must not stop after the SIGCONT.
+        seconds, pid = max(duration_ms, 1) / 1000, os.getpid()
+        subprocess.call(
+            ["/bin/sh", "-c", f"kill -STOP {pid}; sleep {seconds}; kill -CONT {pid}"],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-        os.kill(os.getpid(), signal.SIGSTOP)
     else:
         log.error("drill %s: this version of coord does not support the kind '%s'", drill_id, kind)
