@@ -21,6 +21,7 @@ from tools.bench.programs import find_or_unpack
 from tools.bench.report import Row, format_number, format_rows, print_progress
 from tools.bench.routed import throughput
 from tools.bench.routed.callers import (
+    REQUESTS_PER_S,
     WITHOUT_PAUSES,
     BusyCaller,
     Callers,
@@ -91,7 +92,15 @@ SESSION_COLUMNS = {
 
 
 async def wait_until_served(callers: Callers, since_s: float) -> None:
-    await eventually(lambda: callers.served_since(since_s), timeout_s=RECOVERY_S, interval_s=0.1)
+    try:
+        await eventually(
+            partial(callers.served_since, since_s), timeout_s=RECOVERY_S, interval_s=0.1
+        )
+    except Exception as error:
+        recent_s = time.monotonic() - RECOVERY_S
+        served = sum(one.done_s > recent_s and not one.error for one in callers.requests)
+        error.add_note(f"{served / RECOVERY_S:.0f} of {REQUESTS_PER_S} requests/s were served")
+        raise
 
 
 async def switch_over(service: Service, busy: list[BusyCaller]) -> None:

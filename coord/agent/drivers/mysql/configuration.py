@@ -44,8 +44,13 @@ NEVER_BLOCK: Final = 2**32 - 1
 """For max_connect_errors. A router's callers share one address, so one could lock out all."""
 EXPIRY: Final = ("expire-logs-days", "binlog-expire-logs-seconds")
 """Two names for one setting."""
-NEW_MARIADB: Final = {EXPIRY[0]: "10"}
-"""Inherited by a copy that the agent makes. Existing binary logs may be someone's backup."""
+NEW_MARIADB: Final = {
+    EXPIRY[0]: "10",  # An adopted server's binary logs may be someone's backup.
+    # A commit waits while a standby syncs each of its events, so these make them few.
+    "replicate-annotate-row-events": "OFF",
+    "binlog-row-event-max-size": "262144",
+}
+"""Inherited by a copy that the agent makes, and not by an adopted one."""
 PURGE_REPLICAS: Final = "slave-connections-needed-for-purge"
 """From MariaDB 11.4 on, its default keeps a standby, which has no replicas, from purging logs."""
 MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "auth_socket")
