@@ -86,10 +86,12 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     if pooled:
         django["DISABLE_SERVER_SIDE_CURSORS"] = True
         jdbc["prepareThreshold"] = 0
+    # asyncpg uses Python's URL parser, which takes brackets only if the first host has them.
+    ipv6_first = sorted(target.addresses, key=lambda address: ":" not in address[0])
+    addresses = [target.virtual] if target.virtual else ipv6_first
     # asyncpg sends parameters that it does not know to the server, and has no timeout per host.
     asyncpg = _url(
-        f"postgresql://{user}@{join_address(*target.virtual) if target.virtual else target.listed}"
-        f"/{user}",
+        f"postgresql://{user}@{','.join(join_address(*one) for one in addresses)}/{user}",
         **(primary if target.has_standbys else {}),
         **tls,
     )

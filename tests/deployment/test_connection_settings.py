@@ -2,6 +2,7 @@
 
 import json
 from unittest.mock import patch
+from urllib.parse import urlparse
 
 import pytest
 from cryptography import x509
@@ -69,3 +70,9 @@ def test_a_servers_address_is_also_a_dns_name_for_libpq_14(tmp_path):
     names = renewed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert names.get_values_for_type(x509.DNSName) == ["10.0.0.1", "db.example"]
     assert len(names) == 3
+
+
+def test_asyncpg_can_parse_a_list_with_both_address_families(tmp_path):
+    shop = generate(tmp_path, "--host n3=fd00::3 --database postgres --router 6432")
+    url = urlparse(printed(shop)["write"]["asyncpg"]["text"])
+    assert url.netloc == "orders@[fd00::3]:6432,10.0.0.1:6432,10.0.0.2:6432"
