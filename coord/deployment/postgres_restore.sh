@@ -38,7 +38,7 @@ restore_postgres() {
   create_missing_roles
   warn_of_subscriptions
   if is_irreplaceable; then
-    restore_in_place
+    restore_in_place unpack 2>/dev/null || restore_in_place unpack_for_broken_objects
     return
   fi
   create_database
@@ -108,7 +108,8 @@ FROM coalesce((SELECT datdba::regrole FROM pg_database WHERE datname = :'name'),
 SQL
 }
 
-# A working database can have objects that pg_restore cannot create again.
+# A working database can have objects that pg_restore cannot create again. The arguments are
+# options for the data.
 unpack_for_broken_objects() {
   cat <<'SQL' &&
 -- Functions may rely on the application's search path.
@@ -117,19 +118,57 @@ SELECT set_config('search_path', replace(coalesce((
   WHERE setting ~ '^search_path=' AND setdatabase IN (0, db.oid) AND setrole IN (0, datdba)
   ORDER BY setrole DESC, setdatabase DESC LIMIT 1
 ), '"$user", public'), '"$user"', datdba::regrole::text), false)
-FROM pg_database db WHERE datname = :'new';
+FROM pg_database db WHERE datname = current_database();
 
 CREATE PROCEDURE pg_temp.attempt(command text) SET client_min_messages = warning LANGUAGE plpgsql AS $$
+DECLARE
+  target text := substring(command FROM '^ALTER TABLE (.*?)\n +ADD');
+  part regclass;
 BEGIN
   EXECUTE command;
 EXCEPTION
   WHEN insufficient_resources OR system_error THEN RAISE;
   WHEN foreign_key_violation THEN
-    EXECUTE command || ' NOT VALID';
-    RAISE WARNING '%, so that is restored as NOT VALID', SQLERRM;
-  WHEN OTHERS THEN
-    IF command ~ '^ALTER TABLE' THEN RAISE; END IF;
-    RAISE WARNING 'skipped "%": %', command, SQLERRM;
+    IF target ~ '^ONLY ' THEN
+      EXECUTE command || ' NOT VALID';
+      RAISE WARNING '%, so that is restored as NOT VALID', SQLERRM;
+    ELSE -- Before version 18, a partitioned table's key cannot be NOT VALID.
+      RAISE WARNING '%, so only the present partitions of % get that key', SQLERRM, target;
+      FOR part IN SELECT relid FROM pg_partition_tree(target::regclass) WHERE isleaf LOOP
+        CALL pg_temp.attempt(format('ALTER TABLE ONLY %s%s', part, substring(command FROM '\n +ADD.*')));
+      END LOOP;
+    END IF;
+  WHEN OTHERS THEN RAISE WARNING 'skipped "%": %', command, SQLERRM;
+END $$;
+
+-- Fills a generated column. After an error, it tries each row separately.
+CREATE PROCEDURE pg_temp.compute(target regclass, col name, expression text, required bool)
+SET client_min_messages = warning LANGUAGE plpgsql AS $$
+DECLARE
+  command text := format('UPDATE ONLY %s SET %I = %s', target, col, expression);
+  id tid;
+  failures bigint := 0;
+  cause text := 'its expression returns NULL';
+BEGIN
+  BEGIN
+    EXECUTE command;
+  EXCEPTION WHEN OTHERS THEN
+    FOR id IN EXECUTE format('SELECT ctid FROM ONLY %s', target) LOOP
+      BEGIN
+        EXECUTE command || ' WHERE ctid = $1' USING id;
+      EXCEPTION
+        WHEN insufficient_resources OR system_error THEN RAISE;
+        WHEN OTHERS THEN failures := failures + 1; cause := SQLERRM;
+      END;
+    END LOOP;
+  END;
+  IF required THEN
+    EXECUTE format('SELECT sum(num_nulls(%I)) FROM ONLY %s', col, target) INTO failures;
+  END IF;
+  IF failures > 0 THEN
+    UPDATE coord_generated one SET failed = true WHERE (one.target, one.col) = ($1, $2);
+    RAISE WARNING 'the generated column %.% is NULL in % of its rows: %', target, col, failures, cause;
+  END IF;
 END $$;
 SQL
     unpack --section=pre-data | keep_search_path | mark_attempts && cat <<'SQL' &&
@@ -140,9 +179,29 @@ INSERT INTO coord_checks SELECT oid, conbin FROM pg_constraint WHERE contype = '
 UPDATE pg_constraint SET conbin = (SELECT conbin FROM pg_constraint WHERE conrelid = 'coord_checks'::regclass)
 WHERE contype = 'c';
 UPDATE pg_class SET relchecks = relchecks WHERE relchecks > 0; -- Clears the session's cache.
+
+-- A backup lacks the values of generated columns. They are ordinary ones until `compute` has run.
+CREATE TEMP TABLE coord_generated AS
+SELECT adrelid::regclass target, attname col, attnotnull required, false failed,
+  pg_get_expr(adbin, adrelid) AS expression, def
+FROM pg_attrdef def JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+WHERE attgenerated = 's' AND adrelid IN (
+  SELECT attrelid FROM pg_attribute JOIN pg_class ON oid = attrelid
+  WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped AND attgenerated = ''); -- COPY names its columns.
+DELETE FROM pg_attrdef USING coord_generated WHERE oid = (def).oid;
+UPDATE pg_attribute SET attgenerated = '', atthasdef = false, attnotnull = false
+FROM coord_generated WHERE (attrelid, attname) = (target, col);
+SET client_min_messages = error; -- In a restore in place, a second BEGIN follows.
 SQL
-    unpack --section=data | keep_search_path &&
-    echo 'UPDATE pg_constraint SET conbin = condition FROM coord_checks WHERE oid = id;' &&
+    unpack --section=data "$@" | keep_search_path && cat <<'SQL' &&
+SELECT format('CALL pg_temp.compute(%L, %L, %L, %L)', target, col, expression, required) FROM coord_generated \gexec
+INSERT INTO pg_attrdef SELECT (def).* FROM coord_generated;
+UPDATE pg_attribute SET attgenerated = 's', atthasdef = true, attnotnull = required
+FROM coord_generated WHERE (attrelid, attname) = (target, col);
+SELECT format('ALTER TABLE %s ALTER %I DROP NOT NULL', coalesce(pg_partition_root(target), target), col)
+FROM coord_generated WHERE required AND failed \gexec
+UPDATE pg_constraint SET conbin = condition FROM coord_checks WHERE oid = id;
+SQL
     unpack --section=post-data | keep_search_path | mark_attempts
 }
 
@@ -150,15 +209,20 @@ keep_search_path() {
   sed "0,/^SELECT pg_catalog.set_config('search_path'/{//d}"
 }
 
-# Passes the statements to `attempt` whose failure loses neither a table's row nor a constraint.
+# Passes the statements to `attempt` whose failure loses no table's row. Each ends at a semicolon
+# outside quotes.
 mark_attempts() {
-  sed -E '/^-- Name: .*; Type: (FK CONSTRAINT|INDEX|MATERIALIZED VIEW DATA|EVENT TRIGGER|FOREIGN DATA WRAPPER);/ {
+  local types='(FK )?CONSTRAINT|INDEX( ATTACH)?|COMMENT|MATERIALIZED VIEW DATA|EVENT TRIGGER|FOREIGN DATA WRAPPER'
+  local starts='ALTER (TABLE|INDEX|.* OWNER TO)|CREATE (UNIQUE )?INDEX|COMMENT|REFRESH'
+  LC_ALL=C sed -E "/^-- Name: .*; Type: ($types);/ {
     n
     :line
     n
     /^--$/b
-    /^ALTER TABLE .*[^;]$/N
-    s/^((ALTER TABLE .* FOREIGN KEY|CREATE INDEX|REFRESH|ALTER .* OWNER TO) .*);$/CALL pg_temp.attempt($coord$\1$coord$);/
+    /^($starts) /!b line
+    :statement
+    /^([^'\"]|'[^']*'|\"[^\"]*\")*;$/!{N; b statement}"'
+    s/(.*);/CALL pg_temp.attempt($coord$\1$coord$);/
     b line
   }'
 }
@@ -221,7 +285,7 @@ WHERE description = :'role_comment' \gexec
 SQL
 }
 
-# One transaction, which only pg_restore's last line commits. In a deadlock, the caller gives way.
+# One transaction, which commits only if the given command succeeds. In a deadlock, the caller gives way.
 restore_in_place() {
   {
     cat <<'SQL'
@@ -242,6 +306,14 @@ SELECT lo_unlink(oid) FROM pg_largeobject_metadata;
 CREATE SCHEMA public AUTHORIZATION pg_database_owner;
 GRANT USAGE ON SCHEMA public TO PUBLIC;
 SQL
-    unpack --single-transaction
+    "$1" --single-transaction | remove_commit && echo 'COMMIT;'
   } | sql_in "$name"
+}
+
+# Removes pg_restore's last statement, but no row or line of a function that looks the same.
+remove_commit() {
+  LC_ALL=C sed -E ':more
+    /^COMMIT;(\n[^\n]*){0,2}$/{N; b more}
+    /^COMMIT;\n\n--\n-- PostgreSQL database dump complete$/d
+    P; D'
 }

@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from psycopg.errors import ForeignKeyViolation
 
 from coord.deployment.database import Database
 from coord.deployment.model import Unit
@@ -142,6 +143,22 @@ def test_a_failed_restore_changes_nothing(server):
 
 
 @pytest.mark.matrix
+def test_a_restore_in_place_that_fails_after_the_rows_changes_nothing(server):
+    server.sql("CREATE TABLE t AS SELECT 'COMMIT;' s; SELECT lo_create(0)")
+    server.database().save(server.file)
+    server.database("postgres").restore(server.file)
+    server.sql(
+        """INSERT INTO t VALUES ('later');
+        CREATE FUNCTION pg_catalog.not_dumped() RETURNS bool RETURN true;
+        CREATE POLICY p ON t USING (not_dumped())"""
+    )
+    server.database().save(second := server.file.with_name("second"))
+    with pytest.raises(HostError, match="not_dumped"):
+        server.database("postgres").restore(second)
+    assert server.sql("TABLE t", "postgres") == [("COMMIT;",)]
+
+
+@pytest.mark.matrix
 def test_a_crash_after_the_load_loses_no_rows(server, monkeypatch):
     server.sql("CREATE TABLE t AS SELECT 1 n")
     server.database().save(server.file)
@@ -186,10 +203,36 @@ def test_a_restore_names_what_it_cannot_keep(server):
     server.sql("ALTER SUBSCRIPTION feed DISABLE")
 
 
+def test_a_restore_keeps_all_rows_if_keys_and_columns_cannot_be_computed(server):
+    server.sql(
+        """CREATE FUNCTION f(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n';
+        CREATE TABLE keys (n int PRIMARY KEY, CONSTRAINT apart EXCLUDE (f(n) WITH =));
+        CREATE UNIQUE INDEX "it's" ON keys ((CASE WHEN n < 0 THEN E';\\n' ELSE f(n)::text END));
+        COMMENT ON INDEX "it's" IS E'one;\\n--\\ntwo'; CLUSTER keys USING "it's";
+        CREATE TABLE t (n int REFERENCES keys, bad int NOT NULL GENERATED ALWAYS AS (f(n)) STORED,
+          good int NOT NULL GENERATED ALWAYS AS (n % 9) STORED) PARTITION BY LIST (n);
+        CREATE TABLE "T 1" PARTITION OF t DEFAULT; CREATE INDEX ON t (f(n));
+        SET session_replication_role = replica;
+        INSERT INTO keys VALUES (0); INSERT INTO t VALUES (0), (1);
+        CREATE OR REPLACE FUNCTION f(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1 / n'"""
+    )
+    server.database().save(server.file)
+    warnings = server.database().restore(server.file)
+    for name in ("apart", "it's", "t_n_fkey", '"T 1".bad is NULL in 1 '):
+        assert name in warnings
+    assert "good" not in warnings
+    with pytest.raises(ForeignKeyViolation):
+        server.sql("INSERT INTO t VALUES (2)")
+    server.sql("INSERT INTO keys VALUES (2); INSERT INTO t VALUES (2)")
+    assert server.sql("TABLE t ORDER BY n") == [(0, None, 0), (1, 1, 1), (2, 0, 2)]
+    required = "SELECT attname FROM pg_attribute WHERE attnotnull AND attgenerated = 's'"
+    assert server.sql(required) == [("good",), ("good",)]
+
+
 @pytest.mark.matrix
 @pytest.mark.parametrize("name", ["postgres", "New-one"])
 def test_a_backup_is_restored_under_another_name(server, name):
-    server.sql(AWKWARD)
+    server.sql(AWKWARD + BROKEN)
     before = server.state()
     server.database().save(server.file)
     server.database(name).restore(server.file)
