@@ -146,6 +146,8 @@ install_packages() {
   apt-get -q update || true
   DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 install --yes --no-remove \
     --no-upgrade --no-install-recommends -- "$@"
+  # systemd looks for this library only once, and ignores SocketBindDeny without it.
+  [[ " $* " != *' libbpf1 '* ]] || systemctl daemon-reexec
 }
 
 # Replaces a file of $state, or removes it if the text is empty.
@@ -298,7 +300,8 @@ while read -r size; do
     "${arguments[@]}"
   ) 7<&0 8>&1 </dev/null >"$work/output" 2>"$work/errors"
   status=$?
-  [[ $status == 0 && ${arguments[0]} != stream ]] || tail -c 4000 "$work/errors" >>"$work/output"
+  kept=$((status ? 4000 : 1000000)) # A restore's warnings name all that it has left out.
+  [[ $status == 0 && ${arguments[0]} != stream ]] || tail -c "$kept" "$work/errors" >>"$work/output"
   rm -rf "$work/request" "$work/tar"
   echo "coord-deploy: reply $status $(stat -c %s "$work/output")"
   cat "$work/output"
