@@ -25,6 +25,12 @@ OPTIONS: Final = {
     "mysql": _STORED_PROGRAMS,
 }
 """For each kind of server, its options and what happens without them."""
+UNIT_SETTINGS: Final = {
+    # With the variable, the postmaster's children give up the protection.
+    "postgres": ("OOMScoreAdjust=-900", "Environment=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"),
+    "mariadb": ("TasksMax=99%",),
+}
+"""What the agent's unit takes from Debian's. These change no data, so every service gets them."""
 
 
 def missing_options(hosts: Iterable[Host]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from coord.config import load as load_config
 from coord.config.cert_checks import find_problems
 from coord.config.schema import NodeConfig, path_for_node
 from coord.deployment import inventory, keys
+from coord.deployment.database_defaults import UNIT_SETTINGS
 from coord.deployment.layout import CERTS, CLUSTER_FILE
 from coord.deployment.model import Deployment, File, Host, Unit
 from coord.deployment.service_folder import ServiceFolder
@@ -42,7 +43,7 @@ def load(directory: Path) -> Deployment:
         for host in service.hosts:
             with _collect(errors):
                 ports = [port for one in units[host] if one.kind == "node" for port in one.ports]
-                units[host] += [_deny_ports(unit, ports) for unit in folder.units(host)]
+                units[host] += [_deny_ports(_set_limits(one), ports) for one in folder.units(host)]
         for ip in folder.virtual_ips:
             if (owner := owners.setdefault(ip, service.name)) != service.name:
                 errors.append(f"the virtual IP {ip} of {service.name} already belongs to {owner}")
@@ -111,12 +112,22 @@ def _node_unit(directory: Path, config: Config, node: NodeConfig, guard: keys.Ke
 def _deny_ports(unit: Unit, ports: list[int]) -> Unit:
     """A database's key passes for that of its host's node. systemd applies these rules to a running
     unit, but only if it finds libbpf. They name no protocol, because `tcp` leaves out MPTCP."""
-    lines = ["# The ports of this host's node.", "[Service]"]
-    lines += [f"SocketBindDeny={port}" for port in ports]
-    path = f"/etc/systemd/system/{unit.name}.d/coord-node-ports.conf"
-    file = File(path, "".join(f"{line}\n" for line in lines).encode(), 0o644, "root")
-    packages = ("libbpf1",) if ports and unit.data else ()
-    return replace(unit, files=(*unit.files, file), packages=unit.packages + packages)
+    rules = (f"SocketBindDeny={port}" for port in ports)
+    unit = _add_drop_in(unit, "coord-node-ports", "The ports of this host's node.", *rules)
+    return replace(unit, packages=(*unit.packages, "libbpf1")) if ports and unit.data else unit
+
+
+def _set_limits(unit: Unit) -> Unit:
+    """The file's name sorts first, so that the operator's drop-ins override it."""
+    if unit.data and (settings := UNIT_SETTINGS.get(unit.database)):
+        return _add_drop_in(unit, "00-coord-database", "As in Debian's own unit.", *settings)
+    return unit
+
+
+def _add_drop_in(unit: Unit, name: str, comment: str, *settings: str) -> Unit:
+    text = "".join(f"{line}\n" for line in (f"# {comment}", "[Service]", *settings))
+    file = File(f"/etc/systemd/system/{unit.name}.d/{name}.conf", text.encode(), 0o644, "root")
+    return replace(unit, files=(*unit.files, file))
 
 
 def _conflicts(hosts: tuple[Host, ...]) -> Iterator[str]:

@@ -31,6 +31,21 @@ def test_only_a_host_without_the_option_is_named(tmp_path, kind, option):
     assert f'add "{option}" to `options` in the agent.toml of n2, as' in warning
 
 
+@pytest.mark.parametrize(
+    ("kind", "lines"),
+    [
+        ("postgres", b"\nOOMScoreAdjust=-900\nEnvironment=PG_OOM_ADJUST_FILE="),
+        ("mariadb", b"\nTasksMax=99%\n"),
+    ],
+)
+def test_only_the_agent_gets_the_limits_of_debians_unit(tmp_path, kind, lines):
+    coordctl(tmp_path, "init shop 10.0.0.1")
+    coordctl(shop := tmp_path / "shop", f"service add db --database {kind} --router 6432")
+    units = load(shop).hosts[0].units
+    found = [(one.kind, file.needs) for one in units for file in one.files if lines in file.content]
+    assert found == [("agent", "reload")]
+
+
 def test_a_released_directory_has_warnings_until_its_operator_decides(tmp_path):
     shop = released_directory(tmp_path, "10.0.0.1", "--database mariadb")
     assert len(warnings(shop)) == 2
