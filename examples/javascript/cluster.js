@@ -19,22 +19,26 @@ function identityIn ({ cluster_id: id, cluster_uid: uid, leader, node_list: list
   return { id, uid, leader, epoch: BigInt(epoch), ancestors: ancestors.map(parse) }
 }
 
+const current = (option) => typeof option === 'function' ? option() : option
 const format = ({ id, uid }) => uid ? `${id}/${uid}` : id
 const same = (a, b) => a.id === b.id && (a.uid === b.uid || !a.uid || !b.uid)
 const restoredFrom = (a, b) => a.epoch > b.epoch && a.ancestors.some((one) => same(one, b))
 
 class Cluster {
   constructor (group, { endpoints, credentials, token, cluster }) {
-    Object.assign(this, { group, endpoints, credentials, token })
+    Object.assign(this, { group, endpoints, login: { credentials, token } })
     this.named = cluster ? parse(cluster) : null
     // No session is opened while this is null. A single endpoint cannot disagree with another.
     this.own = endpoints.length === 1 && !cluster ? parse('') : null
   }
 
+  get credentials () { return current(this.login.credentials) }
+
   /** The metadata of a call that only the nodes of `cluster` serve. */
   metadata (cluster) {
     const metadata = new grpc.Metadata()
-    if (this.token) metadata.set('authorization', `Bearer ${this.token}`)
+    const token = current(this.login.token)
+    if (token) metadata.set('authorization', `Bearer ${token}`)
     if (cluster?.id) metadata.set('coord-cluster-id-bin', Buffer.from(cluster.id))
     if (cluster?.uid) metadata.set('coord-cluster-uid-bin', Buffer.from(cluster.uid))
     return metadata

@@ -19,19 +19,24 @@ const OPEN_MAX_MS = 30000
 const REOPEN_MS = 1000
 const REPEAT_MS = 250 // For Handover and Close.
 const CLOSE_MS = 500 // How long each node may take to confirm that the member has left.
-const EXIT_MS = 100 // Work that does not stop is ended this long before the deadline.
+const EXIT_MS = 100 // Work that does not stop is ended up to this long before the deadline.
 const FAILED_MS = 10000 // How long the member takes no slot after it could not serve under a grant.
 const UNDECIDED = ['UNAVAILABLE', 'NOT_LEADER', 'TOO_MUCH', 'OUTCOME_UNKNOWN', 'PERMISSION_DENIED']
 const REMEMBERED = 64 // Unacknowledged heartbeats, and ended sessions.
 
 const milliseconds = (span) => span ? Number(span.seconds) * 1000 + span.nanos / 1e6 : 0
+const duration = (ms) => ({ seconds: Math.floor(ms / 1000), nanos: Math.floor(ms % 1000) * 1e6 })
 
 /** All that ends with a session. A new one inherits neither lease nor terms. */
 class Session {
-  constructor (opened) {
+  constructor (opened, stopMarginMs) {
+    const lease = milliseconds(opened.lease)
     this.id = opened.session_id
-    this.heartbeat = milliseconds(opened.heartbeat)
-    this.lease = milliseconds(opened.lease) * (1 - opened.max_clock_drift_ppm / 1e6) * SLOWEST_RATE
+    this.lease = lease * (1 - opened.max_clock_drift_ppm / 1e6) * SLOWEST_RATE
+    this.exitMargin = Math.min(EXIT_MS, lease / 30)
+    this.stopMargin = Math.min(stopMarginMs ?? lease / 4, lease / 2) // Rule 15.
+    this.usable = this.lease - this.exitMargin - this.stopMargin // For work, after each heartbeat.
+    this.heartbeat = Math.min(milliseconds(opened.heartbeat), this.usable / 3)
     this.reportsServing = opened.reports_serving
     this.openedAt = now()
     this.deadline = 0 // No lease until a heartbeat is acknowledged.
@@ -44,10 +49,16 @@ class Session {
   /** The term that the nodes have granted, or 0. */
   get granted () { return BigInt(this.roles.owned[0]?.term ?? 0) }
 
-  /** By when a heartbeat has to be acknowledged. */
-  get endsAt () { return this.deadline || this.openedAt + this.lease }
+  /** When work that is still stopping is ended by force. */
+  get exitAt () { return this.deadline - this.exitMargin }
 
-  isAtRisk () { return this.deadline - now() <= this.lease / 3 }
+  /** When the work is told to stop. */
+  get stopAt () { return this.exitAt - this.stopMargin }
+
+  /** By when a heartbeat has to be acknowledged. */
+  get endsAt () { return this.deadline ? this.stopAt : this.openedAt + this.usable }
+
+  isAtRisk () { return this.stopAt - now() <= this.lease / 12 }
 }
 
 class Member {
@@ -61,15 +72,20 @@ class Member {
    * @param {(term: bigint, why: string) => Promise<void>} [options.onDemote] stop the work; no
    *   other member is promoted before this resolves, as long as the lease is valid. If it fails or
    *   takes too long, the process exits
+   * @param {number} [options.stopMarginMs] how long onDemote may take when the lease cannot be
+   *   renewed: by default a quarter of the lease, and at most half
    * @param {string} [options.address] where clients reach the service
    * @param {string} [options.cluster] the only cluster to join, as ID or ID/UID
-   * @param {grpc.ChannelCredentials} [options.credentials] for TLS
-   * @param {string} [options.token] from `coordctl token`
+   * @param {grpc.ChannelCredentials | () => grpc.ChannelCredentials} [options.credentials] for TLS;
+   *   a function is called for each connection, so it can return renewed ones
+   * @param {string | () => string} [options.token] from `coordctl token`
    * @param {(error: Error) => void} [options.onError] a stream, joining, onPromote or the host
    *   clock failed; it is retried
    */
   constructor (group, name, options) {
     if (!options.endpoints?.length) throw new TypeError('options.endpoints must list the nodes as host:port')
+    this.stopMarginMs = options.stopMarginMs
+    if (!((this.stopMarginMs ?? 0) >= 0)) throw new TypeError('options.stopMarginMs must be 0 or more milliseconds')
     this.registration = {
       group,
       member: name,
@@ -93,7 +109,7 @@ class Member {
     this.servingTerm = 0n // The newest term for which onPromote has resolved.
     this.highestTerm = 0n // The highest term that was ever granted to this member.
     this.givenUpTerm = 0n // The highest term that it must not accept again.
-    this.expiredTerm = 0n // The newest term that ended with the lease.
+    this.expired = { term: 0n, renewedAt: 0 } // The newest term that ended with the lease.
     this.starting = null // The latest onPromote call.
     this.stopping = null // Set until the work has stopped.
     this.releaseTimeout = 10000 // Until a node reports the group's setting.
@@ -106,14 +122,14 @@ class Member {
       onConnect: () => this._resend(),
       onAttempt: (stream) => this._sendHeartbeat(stream),
       onError: (error) => this.onError(error),
-      hasLease: () => now() < (this.session?.endsAt ?? 0)
+      hasLease: () => now() < (this.session?.deadline ?? 0)
     })
     this.timer = setInterval(() => this._step(), STEP_MS)
   }
 
-  /** Rule 1: true only while the lease is valid. Call it before each piece of work. */
+  /** Rule 1: true only while the lease outlasts the stop margin. Call it before each piece of work. */
   isPrimary () {
-    return this.term !== 0n && now() < this.session.deadline
+    return this.term !== 0n && now() < this.session.stopAt
   }
 
   /** Stops the work, then closes the session, so that the next primary need not wait for the lease. */
@@ -188,7 +204,7 @@ class Member {
       this.openTimeouts++
       return this.streams.drop()
     }
-    this.request ||= randomUUID()
+    this.request ||= randomUUID() // Rule 16.
     const rounds = Math.floor(this.openTimeouts / this.streams.cluster.endpoints.length)
     this.openAt = now() + Math.min(OPEN_MS * 2 ** rounds, OPEN_MAX_MS)
     const withdrawal = this.leaving ? { withdrawn: true, nofailover: true } : {}
@@ -252,7 +268,10 @@ class Member {
     if (this.session?.id.equals(id) || this.ended.some((old) => old.equals(id))) return // A repeat.
     // A member has one session at a time, so the old one is over, although its Closed may come later.
     if (this.session) this._endSession('a newer session replaced this one')
-    this.session = new Session(opened)
+    this.session = new Session(opened, this.stopMarginMs)
+    if (this.stopMarginMs > this.session.stopMargin) {
+      this.onError(new Error(`stopMarginMs is cut to half of the lease, ${this.session.stopMargin} ms: raise the group's lease`))
+    }
     this.registration.resume_token = opened.resume_token
     this.request = this.closing = null
     this.openAt = this.openTimeouts = 0
@@ -331,10 +350,10 @@ class Member {
 
   // ---- the role ----
 
-  /** Rule 5: an expired term stays lost, even if an acknowledgement arrives a moment later. */
+  /** Rules 5 and 15: the term stays lost, even if an acknowledgement arrives a moment later. */
   _checkLease () {
     if (!this.term || this.isPrimary()) return
-    this.expiredTerm = this.term
+    this.expired = { term: this.term, renewedAt: this.session.deadline - this.session.lease }
     this._demote('the lease expired')
   }
 
@@ -345,8 +364,9 @@ class Member {
     if (term > this.givenUpTerm) {
       if (!session.isAtRisk() && now() >= this.failure.until) this._promote(term)
     } else if (now() >= session.releaseAt) { // Repeated until the roles no longer list the term.
-      session.releaseAt = now() + (term === this.expiredTerm ? session.lease : session.heartbeat)
-      this.streams.send({ released: { session_id: session.id, slot_terms: session.roles.owned } })
+      const unrenewed = term === this.expired.term ? duration(now() - this.expired.renewedAt) : null
+      session.releaseAt = now() + (unrenewed ? session.lease : session.heartbeat)
+      this.streams.send({ released: { session_id: session.id, slot_terms: session.roles.owned, unrenewed_for: unrenewed } })
     }
   }
 
@@ -379,18 +399,20 @@ class Member {
     if (!term) return
     this.term = 0n // isPrimary() turns false before the work is stopped.
     this.givenUpTerm = term
-    this.stopping = { since: now(), session, planned: !session.isAtRisk() }
+    this.stopping = { since: now(), session }
     Promise.all([this.starting, (async () => this.onDemote(term, why))()]).then(() => {
       this.stopping = null
       this._step()
     }, (error) => exit(`onDemote failed, so the work may still run: ${error}`))
   }
 
-  /** Rule 13. If the lease was already running out, an exit would end the process in every outage. */
+  /** Rule 13. After a freeze that outlasted the lease, it is too late for the second limit. */
   _checkStop () {
-    const { since, session, planned } = this.stopping
+    const { since, session } = this.stopping
     if (now() >= since + this.releaseTimeout) exit("the work did not stop within the group's release_timeout")
-    if (planned && now() >= session.deadline - EXIT_MS) exit('the work did not stop before the end of the lease')
+    if (since < session.deadline && now() >= Math.max(session.exitAt, since + STEP_MS)) {
+      exit("the work did not stop before the end of the lease; raise stopMarginMs or the group's lease")
+    }
   }
 }
 

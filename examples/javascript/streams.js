@@ -56,9 +56,9 @@ class Streams {
     if (this.attemptAt === Infinity) this.attemptAt = at + wait
   }
 
-  /** The node is alive. It may be cut off, though, so a third of the lease is kept for the others. */
+  /** The node is alive. It may be cut off, though, so a quarter of the lease is kept for the others. */
   waiting ({ lease, endsAt }) {
-    if (!this.attempts) this.attemptAt = Math.max(this.attemptAt, endsAt - lease / 3)
+    if (!this.attempts) this.attemptAt = Math.max(this.attemptAt, endsAt - lease / 4)
   }
 
   /** This stream reaches a majority, so it becomes the only one. */

@@ -15,9 +15,9 @@ const { DiscoveryService } = grpc.loadPackageDefinition(
 ).coord.api.v1
 
 const group = process.argv[2]
-const client = new DiscoveryService(endpoints[0], credentials)
+const client = new DiscoveryService(endpoints[0], credentials())
 const metadata = new grpc.Metadata()
-if (token) metadata.set('authorization', `Bearer ${token}`)
+if (token()) metadata.set('authorization', `Bearer ${token()}`)
 
 const print = (slot) => console.log(slot.owner ? `primary ${slot.owner}, term ${slot.term}` : 'no primary')
 

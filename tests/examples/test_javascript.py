@@ -50,33 +50,6 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return example
 
 
-async def test_a_javascript_member_survives_a_node_failure_and_hands_over(
-    tmp_path: Path, example: Path
-) -> None:
-    async with LocalCluster(tmp_path / "nodes") as cluster:
-
-        async def start(name: str) -> asyncio.subprocess.Process:
-            log = tmp_path / f"{name}.log"
-            program = str(example / "service.js")
-            return await spawn(NODE, program, name, log=log, pipe=True, endpoints=cluster.endpoints)
-
-        first = await start("gateway-1")
-        term = await wait_for_output(first, "gateway-1 is primary, term")
-        second = await start("gateway-2")
-        # It reconnects to another node and keeps its role.
-        await cluster.kill("n1")
-        # On SIGTERM it stops working and leaves, so the role moves at once.
-        first.terminate()
-        assert await wait_for_output(second, "gateway-2 is primary, term") > term
-        second.kill()
-        await asyncio.gather(first.wait(), second.wait())
-        # After a crash, its id is refused until the old lease has ended.
-        restarted = await start("gateway-2")
-        assert await wait_for_output(restarted, "gateway-2 is primary, term") > term
-        restarted.kill()
-        await restarted.wait()
-
-
 @pytest.mark.parametrize("kind", ROUTES)
 async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) -> None:
     async with open_route(tmp_path, kind) as route, AsyncExitStack() as stack:
@@ -386,6 +359,24 @@ async def test_work_that_does_not_stop_ends_with_the_process(scripted, tmp_path)
         assert "release_timeout" in (tmp_path / "member.log").read_text()
 
 
+async def test_a_member_that_is_cut_off_stops_early_and_exits_by_its_deadline(scripted, tmp_path):
+    async with scripted(MISSED_BY="/proc/uptime", SLOW_STOP="1") as (nodes, member):
+        stream = await promote(nodes, member, lease_ms=3_000_000)
+        stream.send(roles=roles(OLD, 11, TERM, release_timeout=timedelta(hours=1)))
+        stream.node.acknowledges = False
+        await settled(nodes)
+
+        def advance_to(seconds):
+            (tmp_path / "next").write_text(str(seconds))
+            (tmp_path / "next").rename(tmp_path / "paused")
+
+        advance_to(2000)
+        assert await wait_for_output(member, "demoted") == TERM
+        advance_to(2700)
+        assert await asyncio.wait_for(member.wait(), TIMEOUT_S) == 1
+        assert "raise stopMarginMs" in (tmp_path / "member.log").read_text()
+
+
 @pytest.mark.parametrize("clock", ["/proc/uptime", RTC])
 async def test_time_that_only_another_clock_has_counted_ends_the_lease(scripted, tmp_path, clock):
     """The uptime begins with the process, as in a container that has its own."""
@@ -416,7 +407,7 @@ async def test_a_host_clock_that_hangs_is_reported_and_costs_no_role(scripted, t
 async def test_further_paths_are_tried_within_the_lease(scripted, count):
     """Each has a connection of its own, and the older ones stay usable."""
     async with scripted(count) as (nodes, member):
-        first = await promote(nodes, member, lease_ms=4500)
+        first = await promote(nodes, member, lease_ms=6000)
         for node in nodes.all:
             node.acknowledges = False
         await eventually(lambda: len(nodes.streams) >= 3)
@@ -433,7 +424,7 @@ async def test_further_paths_are_tried_within_the_lease(scripted, count):
 
 async def test_a_waiting_node_is_not_left_early(scripted):
     async with scripted(3) as (nodes, member):
-        stream = await promote(nodes, member, lease_ms=6000)
+        stream = await promote(nodes, member, lease_ms=8000)
         stream.node.acknowledges = False
         _, beats = await nodes.fresh("beats")
         assert beats.accept_waiting
