@@ -19,7 +19,8 @@ SETTINGS: Final = (
     f"wait_timeout = {YEAR_S}, net_write_timeout = 3600, lock_wait_timeout = {LOCK_WAIT_S} "
     "/*M! , max_statement_time = 0, idle_transaction_timeout = 0, "
     "idle_readonly_transaction_timeout = 0, system_versioning_asof = DEFAULT */ "
-    "/*!80000 , max_execution_time = 0, show_gipk_in_create_table_and_information_schema = 1 */"
+    "/*!80000 , max_execution_time = 0, show_gipk_in_create_table_and_information_schema = 1, "
+    "sql_require_primary_key = 0 */"
 )
 """MySQL skips the comments with M!, and MariaDB those with !80000."""
 QUOTED: Final = r"`(?:[^`]|``)+`"
@@ -49,6 +50,8 @@ def copying(subject: object) -> Iterator[None]:
         locked = error.args[:1] in ((1205,), (1213,))
         cause = f"another session holds a lock; try again later: {error}" if locked else error
         raise DumpError(f"cannot copy {subject}: {cause}", temporary=locked) from None
+    except ValueError as error:
+        raise DumpError(f"cannot copy {subject}: {error}") from None
 
 
 def decode(value: bytes) -> str:

@@ -1,10 +1,11 @@
 """The definitions and rows of tables and sequences."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from coord.sqldump import typed_json
 from coord.sqldump.session import (
     STRING,
     DumpError,
@@ -65,7 +66,7 @@ class Column(NamedTuple):
 
     @property
     def is_utf8(self) -> bool:
-        return self.charset.startswith("utf8") or self.type == "json"
+        return self.charset.startswith("utf8")
 
 
 def _text(value: bytes) -> str:
@@ -146,13 +147,16 @@ def _exact_column(session: Session, table: Table, column: Column, line: str) -> 
 
     name = identifier(column.name)
     default = re.match(rf"(?:{STRING}|[^'])*? DEFAULT ({STRING}|-?\d[\d.e+-]*)", line)
-    if default and column.type == "float" and default[1].strip("'") != "0":
-        # The join gives an empty table a row. In that row, a NOT NULL column has no default.
+    if default and column.type == "float" and default[1].strip("'0."):
+        # The server evaluates a constant condition even if the table is empty.
         ((value,),) = session.query(
-            f"SELECT CAST(DEFAULT(t.{name}) AS DOUBLE) "
-            f"FROM (SELECT 1) one LEFT JOIN {table.name} t ON TRUE LIMIT 1"
+            "SET @exact = NULL",
+            f"SELECT 1 FROM {table.name} WHERE (@exact := CAST(DEFAULT({name}) AS DOUBLE)) LIMIT 1",
+            "SELECT @exact",
         )
-        line = line[: default.start(1)] + (value or default[1]) + line[default.end(1) :]
+        if not value:
+            raise DumpError(f"cannot read the default of {table.name}.{name}: make it a DOUBLE")
+        line = line[: default.start(1)] + value + line[default.end(1) :]
     elif default and "?" in default[1]:
         line = line[: default.start(1)] + stored("DEFAULT", default[1]) + line[default.end(1) :]
     if (members := re.match(rf"(enum|set)\(((?:{STRING},?)+)\)", line)) and "?" in members[2]:
@@ -171,7 +175,11 @@ def rows(session: Session, table: Table, verb: str = "INSERT") -> Iterator[str]:
     short = [one for one in columns if one.as_literal]
     long = [one for one in columns if not one.as_literal]
     selected = [identifier(one.name) for one in long]
-    formatters = [_text if one.is_utf8 else _hex for one in long]
+    formatters: list[Callable[[bytes], str]] = [_text if one.is_utf8 else _hex for one in long]
+    for n, one in enumerate(long):
+        if one.type == "json":  # MariaDB's JSON is text.
+            selected[n] = typed_json.selection(f"{table.name}.{selected[n]}")
+            formatters[n] = typed_json.expression
     if short:
         selected.append(f"CONCAT_WS(BINARY ',', {', '.join(one.as_literal for one in short)})")
         formatters.append(decode)
