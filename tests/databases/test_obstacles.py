@@ -33,7 +33,7 @@ def certify(cluster, host, ca):
         host.options += ["ssl=on", f"ssl_cert_file={folder}/crt", f"ssl_key_file={folder}/key"]
         host.settings |= {"sslmode": "verify-full", "sslrootcert": f"{folder}/ca"}
     else:
-        host.options += [f"ssl-cert={folder}/crt", f"ssl-key={folder}/key"]
+        host.options += [f"ssl-cert={folder}/crt", f"ssl-key={folder}/key", f"ssl-ca={folder}/ca"]
         host.settings["tls_ca"] = f"{folder}/ca"
     return issue
 
@@ -42,9 +42,17 @@ def certify(cluster, host, ca):
 def test_an_expired_certificate_bars_planned_moves_until_it_is_renewed(cluster):
     a, b, issue = cluster.a, cluster.b, use_tls(cluster)
     cluster.bootstrap(a, b)
-    issue(days=(-2, -1))
-    reload = {"postgres": "SELECT pg_reload_conf()", "mariadb": "FLUSH SSL"}
-    b.sql(reload.get(cluster.database, "ALTER INSTANCE RELOAD TLS"))
+
+    def load_expiring():
+        issue(days=(-2, 3 / 86400))
+        b.sql("ALTER INSTANCE RELOAD TLS")
+        return True
+
+    if cluster.database == "mysql":  # It loads only a certificate that is still valid.
+        wait_for(load_expiring)
+    else:
+        issue(days=(-2, -1))
+        b.sql("SELECT pg_reload_conf()" if cluster.database == "postgres" else "FLUSH SSL")
     wait_for(lambda: b.name in cluster.warning("agent_login_fails"))
     for command in (["switchover"], ["drill", "run"], ["restart", "--yes"]):
 
