@@ -165,6 +165,26 @@ def test_an_existing_group_keeps_its_format_and_a_refused_clone_says_why(make_cl
     wait_for(lambda: cluster.warning("statement_replication"))
 
 
+def test_standbys_that_lost_a_memory_table_are_cloned_and_can_take_over(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a, b, c = cluster.hosts
+    cluster.bootstrap(a, b, c)
+    a.sql("CREATE TABLE shop.m (n int KEY) ENGINE MEMORY", "INSERT INTO shop.m VALUES (1)")
+    for standby in (b, c):
+        catch_up(standby, a)
+        standby.stop()
+        standby.start()
+        catch_up(standby, a)
+    a.sql("UPDATE shop.m SET n = 2")
+    wait_for(lambda: b.value("SELECT MAX(n) FROM shop.m") == 2)
+    wait_for(lambda: c.value("SELECT MAX(n) FROM shop.m") == 2)
+    for standby in (b, c):
+        catch_up(standby, a)
+    a.crash()
+    wait_for(lambda: b.writable() or c.writable())
+    assert cluster.primary().value("SELECT n FROM shop.m") == 2
+
+
 @pytest.mark.databases(matrix=["mysql"])
 def test_the_clone_plugin_empties_no_table(make_cluster):
     cluster = make_cluster(lease="20s")
@@ -181,6 +201,13 @@ def test_the_clone_plugin_empties_no_table(make_cluster):
 
 @pytest.mark.databases(matrix=["mariadb", "mysql"])
 class TestBackups:
+    def test_a_float_default_of_an_empty_table(self, primary, tmp_path):
+        primary.sql("CREATE DATABASE f", "CREATE TABLE f.t (c float NOT NULL DEFAULT 139.69171)")
+        service_database(primary, "f").save(tmp_path / "dump")
+        restore(primary, "f", tmp_path / "dump")
+        primary.sql("INSERT INTO f.t VALUES (DEFAULT), (139.69171)")
+        assert primary.value("SELECT MAX(c) = MIN(c) FROM f.t")
+
     def test_one_of_an_earlier_release_is_restored(self, primary, tmp_path):
         cluster = primary.cluster
         primary.insert(3)
@@ -221,3 +248,28 @@ def test_a_backup_that_waits_for_a_lock_lets_definitions_change(make_cluster, tm
         wait_for(lambda: "Waiting for" in str(a.sql("SHOW PROCESSLIST")))
         other.query("SET STATEMENT lock_wait_timeout = 20 FOR CREATE TABLE shop.u (n int)")
     backup.result()
+
+
+@pytest.mark.databases(matrix=["mysql"])
+def test_typed_values_in_json(make_cluster, tmp_path):
+    cluster = make_cluster(lease="20s")
+    cluster.bootstrap(primary := cluster.a)
+    values = ("1.50", "1.5", "CAST(7 AS DECIMAL)", "CAST(7 AS UNSIGNED)", "5000000000", "NULL")
+    values += ("t", "DATE(t)", "TIME(t)", "NOW(6)", "x'41'", "0.9999999999999999e0", "'1.5'")
+    nested = "JSON_OBJECT('a', JSON_ARRAY(JSON_OBJECT('\"😀', JSON_ARRAY({0})), {0}), 'b', {0})"
+    forms = (nested, "JSON_EXTRACT(JSON_ARRAY({0}), '$[0]')")
+    documents = ["NULL", *(form.format(one) for one in values for form in forms)]
+    primary.sql(
+        "CREATE DATABASE j CHARSET utf8mb4",
+        "CREATE TABLE j.j (n serial, t timestamp(6), b bit, v json)",
+        *(f"INSERT INTO j.j (t, b, v) VALUES (NOW(6), 1, {one})" for one in documents),
+    )
+    paths = ("$", "$.a[1]", "$.b")
+    types = ", ".join(f"JSON_TYPE(JSON_EXTRACT(v, '{path}'))" for path in paths)
+    original = primary.sql(query := f"SELECT v, {types} FROM j.j ORDER BY n")
+    service_database(primary, "j").save(tmp_path / "dump")
+    restore(primary, "j", tmp_path / "dump")
+    assert primary.sql(query) == original
+    primary.sql("UPDATE j.j SET v = JSON_ARRAY(b)")
+    with pytest.raises(HostError, match=r"cannot copy `j`\.`j`: .* BIT"):
+        service_database(primary, "j").save(tmp_path / "refused")

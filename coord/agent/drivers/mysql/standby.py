@@ -18,6 +18,7 @@ from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S
 from coord.agent.drivers.mysql.events import CYCLE_S as EVENTS_CYCLE_S
+from coord.agent.drivers.mysql.memory_tables import table_to_clone
 from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
 from coord.agent.drivers.mysql.settings import Mysql
@@ -460,6 +461,10 @@ class StandbyMonitor:
             # The primary has all of it, but this copy is incomplete until it has caught up.
             self._context.tracker.reset()
             await control.change_source(source.address)
+        elif replica.apply_error and (table := await table_to_clone(self._context, replica)):
+            decision = self._compare(own, source, group_state, log_missing=True)
+            reason = f"a restart has emptied the MEMORY table {table}; InnoDB would need no clone"
+            self._reclone(replace(decision, reason=reason))
         elif replica.apply_error:
             await control.execute("START REPLICA SQL_THREAD")
         else:
