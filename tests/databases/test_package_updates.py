@@ -9,7 +9,7 @@ import pytest
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
-pytestmark = [pytest.mark.slow, pytest.mark.any_version]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
