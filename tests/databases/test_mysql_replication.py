@@ -40,6 +40,17 @@ def write_on_standby(host, *statements):
     wait_for(lambda: host.sql(*unlock, *statements) == [])
 
 
+def try_snapshot(host, target):
+    """Fails if the agent removes a temporary file meanwhile."""
+    shutil.rmtree(target, ignore_errors=True)
+    server = host.status()["pid"]
+    os.kill(server, signal.SIGSTOP)
+    try:
+        return host.cluster.run("cp", "-a", host.data, target).returncode == 0
+    finally:
+        os.kill(server, signal.SIGCONT)
+
+
 def purge(host):
     def purged():
         host.sql("FLUSH LOCAL BINARY LOGS")
@@ -186,7 +197,7 @@ def test_a_restored_primary_receives_the_transactions_that_it_wrote_itself(make_
     cluster = make_cluster(synchronous="off")
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a, b)
-    cluster.tool("cp", "-a", a.data, a.home / "snapshot")
+    wait_for(lambda: try_snapshot(a, a.home / "snapshot"))
     a.insert(5)
     wait_for(lambda: b.count() == 5)
     a.stop()

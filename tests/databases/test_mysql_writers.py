@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.agent.drivers.flags import Flag
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
@@ -100,6 +101,7 @@ def test_events_follow_an_unconfigured_scheduler_through_reloads_and_clones(make
     cluster = make_cluster(synchronous="off", lease="3s")
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a)
+    wait_for(lambda: not (a.data / Flag.EVENTS_PENDING).exists())  # A promotion sets statuses.
     a.sql("SET GLOBAL event_scheduler = ON")
     create(a, "tick")
     create(a, "paused", f"{EVERY_SECOND} DISABLE")

@@ -117,6 +117,8 @@ def test_a_primary_does_not_serve_while_its_standby_is_connected_but_stalled(mak
         pid = b.value("SELECT pid FROM pg_stat_wal_receiver")
     else:
         pid = b.status()["pid"]
+        assert cluster.coordctl("pause", GROUP).returncode == 0  # Or its agent would kill it.
+        wait_for(lambda: "the group is paused" in b.log())
     os.kill(pid, signal.SIGSTOP)
     expect_a_stall(cluster, lambda: os.kill(pid, signal.SIGCONT))
 
@@ -140,7 +142,9 @@ def test_a_primary_serves_reads_during_an_outage_even_after_a_reboot(cluster):
         if reboot:
             a.crash()
             a.start()
-        wait_for(lambda: not passes(a, "/primary") and passes(a, "/read-only"), "read-only", 40)
+        # Until its lease ends, a primary whose commits wait passes /read-only too.
+        wait_for(lambda: not passes(a, "/leader") and passes(a, "/read-only"), "read-only", 40)
+        assert not passes(a, "/primary")
         assert a.count() == 3
         assert not a.writable()
     cluster.start_coordinator()
