@@ -1,0 +1,6 @@
+"""The conformance kit: checks a client in any language. See docs/reference/conformance.md.
+
+`runner` runs each of the `scenarios` as a `trial`: a few `member` processes in a new group on real
+`nodes`. Each process talks through its own `relay`, which injects faults and fills a `record`.
+`judge` finds the broken `rules` in the records, and `report` sums them up.
+"""

@@ -1,0 +1,64 @@
+"""Turns an argument into a command, and builds the executables of coord's own clients."""
+
+import shlex
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+class BadExecutable(Exception):
+    """It cannot run, or does not follow the contract."""
+
+
+@dataclass(eq=False)
+class Client:
+    name: str
+    command: list[str]
+    request_ids: set[str] = field(default_factory=set)
+    """Those that its ended processes have used."""
+
+
+def prepare(argument: str, folder: Path) -> Client:
+    """Writes only to `folder`, and to the caches of npm and Go."""
+    match argument:
+        case "python":
+            command = [sys.executable, "-P", str(Path(__file__).with_name("python_member.py"))]
+        case "javascript":
+            command = ["node", str(install_javascript(folder) / "conformance.js")]
+        case "go":
+            command = [str(folder / "go-member")]
+            _build(ROOT / "sdk/go", "go", "build", "-o", *command, "./internal/conformance")
+        case _:
+            try:
+                command = shlex.split(argument) or [""]
+            except ValueError as error:
+                raise BadExecutable(f"{argument!r} is not a command: {error}") from None
+    return Client(argument, [_find(command[0]), *command[1:]])
+
+
+def install_javascript(folder: Path) -> Path:
+    """Returns a copy of the JavaScript example, with its packages installed."""
+    example = folder / "examples/javascript"
+    shutil.copytree(ROOT / "examples/javascript", example)
+    (folder / "proto").symlink_to(ROOT / "proto")
+    _build(example, "npm", "install", "--no-audit", "--no-fund", "--ignore-scripts")
+    return example
+
+
+def _find(program: str) -> str:
+    if not (path := shutil.which(program)):
+        raise BadExecutable(
+            f"{program!r} is not an executable file: install it, or give its path, such as "
+            "./member, and check its permissions"
+        )
+    return path
+
+
+def _build(folder: Path, program: str, *arguments: str) -> None:
+    done = subprocess.run([_find(program), *arguments], cwd=folder, capture_output=True, text=True)
+    if done.returncode:
+        raise BadExecutable(f"{program} {arguments[0]} failed in {folder}:\n{done.stderr}")

@@ -1,0 +1,133 @@
+"""What one process has sent, received and printed. Times are wall-clock milliseconds."""
+
+import math
+import time
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from coord.api.v1.member_pb2 import (
+    Acks,
+    Beats,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    Roles,
+    SessionRequest,
+    SessionResponse,
+)
+
+
+def now() -> float:
+    return time.time() * 1000
+
+
+@dataclass(frozen=True)
+class Finding:
+    rules: tuple[str, ...]
+    """Empty for a requirement that is no rule, such as the duration of a failover."""
+    text: str
+    certain: bool = True
+    """False if a stall of the host could cause it in a correct client."""
+
+
+@dataclass
+class Work:
+    """From a line `start` to its `stop`, or to the end of stdout."""
+
+    term: int
+    start: float
+    end: float = math.inf
+    jobs: list[float] = field(default_factory=list)
+    frozen: bool = False
+
+
+class Record:
+    """A request is recorded after it was sent, and a response before it is received. So no correct
+    client has a later deadline than the one computed here, however slow the host is."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.works: list[Work] = []
+        self.findings: list[Finding] = []
+        """Those that the messages alone show."""
+        self.request_ids: list[str] = []
+        """Of every Open, with repetitions."""
+        self.beats: dict[bytes, dict[int, float]] = defaultdict(dict)
+        """By session and sequence number: when the heartbeat arrived."""
+        self.renewals: dict[bytes, list[tuple[float, float]]] = defaultdict(list)
+        """By session: when each acknowledgement left, and the deadline that it allows."""
+        self.grants: dict[int, bytes] = {}
+        """The session of each term."""
+        self.released: dict[int, float] = {}
+        self.closed: dict[bytes, float] = {}
+        """When the first Released of a term, and the first Close of a session, arrived."""
+        self.roles = Roles()
+        """The latest."""
+        self._leases: dict[bytes, float] = {}
+        self._first_session_ended = False
+
+    def sent(self, request: SessionRequest) -> None:
+        if request.HasField("open"):
+            request_id = request.open.request_id
+            if not request_id:
+                self._found("16", "sent an Open without a request id")
+            elif self._first_session_ended and request_id == self.request_ids[0]:
+                self._found("16", f"used the request id {request_id!r} for a second session")
+            self.request_ids.append(request_id)
+        if request.HasField("close"):
+            self.closed.setdefault(request.close.session_id, now())
+        for released in request.released.slot_terms:
+            self.released.setdefault(released.term, now())
+        for beat in request.beats.beats:
+            if beat.sequence in self.beats[beat.session_id]:
+                self._found("3", "sent two heartbeats with the same sequence number")
+            self.beats[beat.session_id].setdefault(beat.sequence, now())
+
+    def received(self, response: SessionResponse) -> None:
+        match response.WhichOneof("kind"):
+            case "opened":
+                opened = response.opened
+                share = 1 - opened.max_clock_drift_ppm / 1e6
+                self._leases[opened.session_id] = opened.lease.ToMilliseconds() * share
+            case "acks":
+                for ack in response.acks.acks:
+                    if sent := self.beats[ack.session_id].get(ack.sequence):
+                        deadline = sent + self._leases.get(ack.session_id, 0)
+                        self.renewals[ack.session_id].append((now(), deadline))
+            case "roles":
+                self.roles = response.roles
+                for owned in self.roles.owned:
+                    self.grants.setdefault(owned.term, self.roles.session_id)
+            case "closed" if self.renewals[response.closed.session_id]:
+                self._first_session_ended = True
+
+    def sent_call(self, request: HeartbeatRequest) -> None:
+        """Records a call of Heartbeat as the messages that a stream would carry."""
+        for kind in ("open", "released", "close"):
+            if request.HasField(kind):
+                self.sent(SessionRequest(**{kind: getattr(request, kind)}))
+        if request.beat.session_id:
+            self.sent(SessionRequest(beats=Beats(beats=[request.beat])))
+
+    def received_reply(self, reply: HeartbeatResponse) -> None:
+        if reply.HasField("opened"):
+            self.received(SessionResponse(opened=reply.opened))
+            if reply.HasField("ack"):  # Its heartbeat could not name the session yet.
+                self.beats[reply.ack.session_id].setdefault(reply.ack.sequence, now())
+        self.received(SessionResponse(acks=Acks(acks=[reply.ack])))
+        self.received(SessionResponse(roles=reply.roles))
+
+    def renewals_of(self, term: int) -> list[tuple[float, float]]:
+        return self.renewals[self.grants.get(term, b"")]
+
+    def deadline(self, term: int) -> float:
+        """When the lease first runs out after the term's work began; 0 if it began without one."""
+        began = next(work.start for work in self.works if work.term == term) + 1  # Rounded down.
+        deadline = 0.0
+        for at, until in self.renewals_of(term):
+            if at <= max(began, deadline):
+                deadline = max(deadline, until)
+        return deadline
+
+    def _found(self, rule: str, text: str) -> None:
+        if (finding := Finding((rule,), f"{self.name} {text}")) not in self.findings:
+            self.findings.append(finding)
