@@ -54,7 +54,8 @@ def catch_up(standby, primary):
 @pytest.fixture
 def awkward(make_cluster):
     cluster = make_cluster(lease="20s")
-    cluster.options += ["default-time-zone=+05:30", "max-allowed-packet=512K"]
+    packet = "2M" if cluster.database == "mysql" else "512K"  # The clone plugin needs 2M.
+    cluster.options += ["default-time-zone=+05:30", f"max-allowed-packet={packet}"]
     cluster.bootstrap(cluster.a)
     awkward_mysql.create(cluster.a)
     return cluster
@@ -73,7 +74,7 @@ def test_an_awkward_database_is_cloned(awkward):
 @pytest.mark.parametrize("standby", [False, pytest.param(True, marks=pytest.mark.matrix)])
 def test_an_awkward_database_is_restored(awkward, tmp_path, standby):
     a, b, _ = awkward.hosts
-    original = content(a)
+    original, packet = content(a), a.value("SELECT @@max_allowed_packet")
     service_database(a, "awkward").save(tmp_path / "dump")
     a.sql("DROP DATABASE awkward")
     if standby:
@@ -81,7 +82,7 @@ def test_an_awkward_database_is_restored(awkward, tmp_path, standby):
         catch_up(b, a)
     restore(a, "other", tmp_path / "dump")
     assert content(a, "other") == original
-    assert a.value("SELECT @@max_allowed_packet") == 512 << 10
+    assert a.value("SELECT @@max_allowed_packet") == packet
     if standby:
         catch_up(b, a)
         assert content(b, "other") == original
