@@ -9,9 +9,11 @@ import shutil
 import subprocess
 from functools import cache
 from glob import glob
+from pathlib import Path
 
 import pytest
 
+ROOT = Path(__file__).parents[2]
 PROGRAMS = {
     # Name: (program, Debian package).
     "apt": ("apt-get", "apt"),
@@ -70,6 +72,10 @@ def _why_missing(name):
         return error and f"needs access to /dev/net/tun: {error}"
     if name == "systemd" and os.geteuid() and not os.path.isdir("/run/systemd"):
         return "systemd-analyze needs root on a system that systemd has not booted"
+    if name == "go":
+        script = ["bash", "-c", "only_functions=yes; source scripts/setup; has_go"]
+        failed = subprocess.run(script, cwd=ROOT).returncode
+        return "needs a recent Go: scripts/setup installs it" if failed else ""
     program, package = PROGRAMS[name]
     return "" if find_program(program) else f"needs {program}: apt-get install {package}"
 

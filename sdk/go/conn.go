@@ -1,0 +1,135 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/metadata"
+)
+
+const (
+	memberService    = "/coord.api.v1.MemberService/"
+	discoveryService = "/coord.api.v1.DiscoveryService/"
+	callsPerConn     = 1000 // A node allows 2,500, and gRPC queues further ones without an error.
+)
+
+// A conn is closed when it is neither in Client.conns nor in use.
+type conn struct {
+	*grpc.ClientConn
+	credentials *credentials
+	calls       int
+	close       context.CancelFunc
+}
+
+// call runs f with a connection to an endpoint. If f fails, other than by a plain cancellation, the
+// next call gets a new connection: that has no backoff, and resolves the name again.
+func (c *Client) call(ctx context.Context, endpoint int, f func(context.Context, *conn) error) error {
+	conn, err := c.connect(endpoint, c.currentCredentials())
+	if err != nil {
+		return err
+	}
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if err != nil && err != context.Canceled && c.conns[endpoint] == conn {
+			delete(c.conns, endpoint)
+		}
+		if conn.calls--; conn.calls == 0 && c.conns[endpoint] != conn {
+			conn.close()
+		}
+	}()
+	if token := conn.credentials.token; token != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
+	}
+	if err = fromStatus(f(ctx, conn)); err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if errors.Is(err, errForeign) && c.surveying.CompareAndSwap(false, true) {
+		go c.followRestore()
+	}
+	return err
+}
+
+func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old := c.conns[endpoint]; old != nil && old.credentials == credentials && old.calls < callsPerConn {
+		old.calls++
+		return old, nil
+	}
+	c.retire(endpoint)
+	channel, err := grpc.NewClient("dns:///"+c.config.Endpoints[endpoint],
+		grpc.WithTransportCredentials(credentials.transport),
+		grpc.WithNoProxy(),
+		grpc.WithDisableServiceConfig(),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"pick_first":{"shuffleAddressList":true}}]}`),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 5 * time.Second}),
+		grpc.WithStaticStreamWindowSize(1<<20), // Otherwise gRPC follows each reply with a ping.
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(c.alive)
+	context.AfterFunc(ctx, func() { channel.Close() })
+	c.conns[endpoint] = &conn{channel, credentials, 1, cancel}
+	return c.conns[endpoint], nil
+}
+
+// retire makes the next call use a new connection. The caller holds mu.
+func (c *Client) retire(endpoint int) {
+	if old := c.conns[endpoint]; old != nil && old.calls == 0 {
+		old.close()
+	}
+	delete(c.conns, endpoint)
+}
+
+// failures are those of one caller since a node last answered it.
+type failures struct {
+	count    int
+	last     error
+	denied   map[int]bool
+	loggedAt time.Time
+}
+
+// add returns the pause before the next connection, and whether all endpoints deny access.
+func (f *failures) add(c *Client, endpoint int, err error) (pause time.Duration, denied bool) {
+	if f.count++; f.count == 1 {
+		f.denied = map[int]bool{}
+	}
+	if f.last = err; errors.Is(err, ErrDenied) {
+		f.denied[endpoint] = true
+	}
+	endpoints := c.config.Endpoints
+	if f.count <= len(endpoints) || time.Since(f.loggedAt) > 10*time.Second {
+		f.loggedAt = time.Now()
+		c.log(slog.LevelWarn, "cannot use a node", "endpoint", endpoints[endpoint], "error", err)
+	}
+	if f.count >= max(2, len(endpoints)) {
+		pause = 100*time.Millisecond + rand.N(400*time.Millisecond)
+	}
+	return pause, len(f.denied) == len(endpoints)
+}
+
+// explain returns why ctx has ended, with the last failure.
+func (f *failures) explain(ctx context.Context) error {
+	err := context.Cause(ctx)
+	if err != ErrClosed && !errors.Is(err, ctx.Err()) {
+		err = errors.Join(ctx.Err(), err)
+	}
+	if f.last != nil {
+		err = errors.Join(err, errors.New("the last attempt: "+f.last.Error()))
+	}
+	return err
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

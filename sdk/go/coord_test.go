@@ -1,0 +1,281 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"coord.invalid/coord/internal/pb"
+)
+
+// A node grants term 7 to every session, except in the groups "busy" and "missing". Its lease is so
+// long that no test depends on timing.
+type node struct {
+	address string
+	closes  atomic.Int32
+	revokes atomic.Bool
+	token   atomic.Value
+}
+
+func startNode(t *testing.T, cluster string) *node {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, header := &node{address: listener.Addr().String()}, &pb.ResponseHeader{ClusterId: cluster}
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		n.token.Store(strings.Join(metadata.ValueFromIncomingContext(stream.Context(), "authorization"), ""))
+		if method, _ := grpc.MethodFromServerStream(stream); strings.HasSuffix(method, "ListNodes") {
+			return stream.SendMsg(&pb.ListNodesResponse{Header: header})
+		}
+		for {
+			var request pb.SessionRequest
+			if err := stream.RecvMsg(&request); err != nil {
+				return err
+			}
+			for _, response := range n.answer(&request) {
+				response.Header = header
+				stream.SendMsg(response)
+			}
+		}
+	}))
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	return n
+}
+
+func (n *node) answer(request *pb.SessionRequest) []*pb.SessionResponse {
+	switch open := request.GetOpen(); {
+	case open.GetGroup() == "missing":
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: open.RequestId, Reason: "NOT_FOUND"}}}}
+	case open != nil:
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{SessionId: []byte(open.Group), Lock: true,
+			Lease: durationpb.New(time.Hour), Heartbeat: durationpb.New(50 * time.Millisecond)}}}}
+	case request.GetClose() != nil:
+		n.closes.Add(1)
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Closed{Closed: &pb.Closed{SessionId: request.GetClose().SessionId}}}}
+	case request.GetBeats() == nil:
+		return nil
+	}
+	beat := request.GetBeats().Beats[0]
+	roles := &pb.Roles{SessionId: beat.SessionId, ReleaseTimeout: durationpb.New(time.Hour)}
+	if string(beat.SessionId) != "busy" && !n.revokes.Load() {
+		roles.Owned = []*pb.SlotTerm{{Term: 7}}
+	}
+	if string(beat.SessionId) == "impatient" {
+		roles.ReleaseTimeout = durationpb.New(time.Millisecond)
+	}
+	return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Roles{Roles: roles}},
+		{Kind: &pb.SessionResponse_Acks{Acks: &pb.Acks{Acks: []*pb.Ack{{SessionId: beat.SessionId, Sequence: beat.Sequence}}}}}}
+}
+
+// setUp returns a client whose logger blocks, which must hold nothing up.
+func setUp(t *testing.T, config Config) (*node, *Client) {
+	n := startNode(t, "own")
+	reader, writer := io.Pipe()
+	config.Endpoints, config.Logger = append(config.Endpoints, n.address), slog.New(slog.NewTextHandler(writer, nil))
+	client, err := NewClient(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { reader.Close(); client.Close() })
+	return n, client
+}
+
+func expect(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func (n *node) awaitClose(t *testing.T) {
+	for began := time.Now(); n.closes.Load() == 0; time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("the session was not closed")
+		}
+	}
+}
+
+var (
+	member = Member{Group: "g", ID: "a"}
+	errJob = errors.New("the job failed")
+)
+
+func failingJob(context.Context, *Grant) error { return errJob }
+
+func TestRunLeavesAfterTheWork(t *testing.T) {
+	for _, want := range []error{nil, ErrClosed} {
+		n, client := setUp(t, Config{})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		expect(t, client.Run(ctx, member, func(ctx context.Context, grant *Grant) error {
+			if want == nil {
+				cancel()
+			} else {
+				go client.Close()
+			}
+			<-ctx.Done()
+			expect(t, context.Cause(ctx), ErrLost)
+			if grant.Valid() || n.closes.Load() > 0 {
+				t.Error("the grant is valid, or was released too early")
+			}
+			return ctx.Err()
+		}), want)
+	}
+}
+
+func TestWorkThatReturnsEndsRun(t *testing.T) {
+	n, client := setUp(t, Config{})
+	expect(t, client.Run(t.Context(), member, failingJob), errJob)
+	n.awaitClose(t)
+}
+
+func TestWorkThatDoesNotReturnReleasesNothing(t *testing.T) {
+	n, client := setUp(t, Config{})
+	expect(t, client.Run(t.Context(), member, func(context.Context, *Grant) error { runtime.Goexit(); return nil }), errAborted)
+	var held *Grant
+	defer func() {
+		if recover() != errJob || held.Valid() || n.closes.Load() > 0 {
+			t.Error("the panic was lost, or the lock is valid or released")
+		}
+	}()
+	client.WithLock(t.Context(), Lock{Name: "g"}, func(_ context.Context, grant *Grant) error { held = grant; panic(errJob) })
+}
+
+func TestStuckOrPanickingWorkEndsTheProcess(t *testing.T) {
+	if fault := os.Getenv("TEST_FAULT"); fault != "" {
+		n, client := setUp(t, Config{})
+		t.Fatal(client.Run(t.Context(), Member{Group: "impatient", ID: "a"}, func(context.Context, *Grant) error {
+			if fault == "panic" {
+				panic(errJob)
+			}
+			n.revokes.Store(true)
+			select {}
+		}))
+	}
+	for fault, want := range map[string]int{"stuck": 70, "panic": 2} {
+		child := exec.Command(os.Args[0], "-test.timeout=1m", "-test.run="+t.Name())
+		child.Env = append(os.Environ(), "TEST_FAULT="+fault)
+		if output, err := child.CombinedOutput(); child.ProcessState.ExitCode() != want {
+			t.Errorf("%s: %v\n%s", fault, err, output)
+		}
+	}
+}
+
+func TestALockOutlastsItsContextAndReportsItsLoss(t *testing.T) {
+	n, client := setUp(t, Config{})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	expect(t, client.WithLock(ctx, Lock{Name: "g"}, func(ctx context.Context, _ *Grant) error {
+		cancel()
+		<-ctx.Done()
+		return client.WithLock(t.Context(), Lock{Name: "other"}, func(context.Context, *Grant) error { return nil })
+	}), nil)
+	expect(t, client.WithLock(t.Context(), Lock{Name: "g"}, func(ctx context.Context, _ *Grant) error {
+		n.revokes.Store(true)
+		<-ctx.Done()
+		return nil
+	}), ErrLost)
+}
+
+func TestConcurrentLocksGetTheirOwnResults(t *testing.T) {
+	_, client := setUp(t, Config{})
+	var all sync.WaitGroup
+	for range 10 {
+		for lock, want := range map[Lock]error{
+			{Name: "g"}: errJob, {Name: "missing"}: ErrNotFound, {}: errInvalid,
+			{Name: "busy", Timeout: 200 * time.Millisecond}: context.DeadlineExceeded,
+			{Name: "g", MinHold: time.Second}:               errors.ErrUnsupported,
+		} {
+			all.Add(1)
+			go func() { defer all.Done(); expect(t, client.WithLock(t.Context(), lock, failingJob), want) }()
+		}
+	}
+	all.Wait()
+	client.Close()
+	expect(t, client.WithLock(t.Context(), Lock{Name: "g"}, failingJob), ErrClosed)
+}
+
+func TestAnotherClusterIsSkipped(t *testing.T) {
+	n, client := setUp(t, Config{Cluster: "own", Endpoints: []string{startNode(t, "other").address}})
+	expect(t, client.Run(t.Context(), member, failingJob), errJob)
+	n.awaitClose(t)
+}
+
+func TestOnlyARestoreOfADeadClusterIsFollowed(t *testing.T) {
+	node := func(id, leader string, epoch uint64, ancestors ...string) answer {
+		return answer{header: &pb.ResponseHeader{ClusterId: id, Leader: leader,
+			NodeList: &pb.NodeList{Ancestry: &pb.Ancestry{RestoreEpoch: epoch, Ancestors: ancestors}}}}
+	}
+	for want, cases := range map[string][][]answer{
+		"new": {{node("own", "", 1), node("new", "n1", 2, "own/x")}},
+		"own": {{node("new", "n1", 2, "own/x"), node("own", "n1", 1)}, {node("new", "", 2, "own/x")},
+			{node("new", "n1", 1, "own/x")}, {node("new", "n1", 2, "own/y")}},
+	} {
+		for _, answers := range cases {
+			if got := (identity{"own", "x", 1}).successor(answers); got.id != want {
+				t.Errorf("%v: got %v", answers, got)
+			}
+		}
+	}
+}
+
+func TestTheLastUsableTokenIsSent(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	os.WriteFile(file, []byte("old\n"), 0o600)
+	n, client := setUp(t, Config{TokenFile: file})
+	for _, content := range []string{"new\n", "", "two words"} {
+		os.WriteFile(file, []byte(content), 0o600)
+		<-<-client.reloads
+		expect(t, client.Run(t.Context(), member, failingJob), errJob)
+		if got := n.token.Load(); got != "Bearer new" {
+			t.Errorf("after %q: got %q", content, got)
+		}
+	}
+}
+
+func TestBadConfigurationsNameTheirRemedy(t *testing.T) {
+	one := []string{"node.invalid:1"}
+	for want, config := range map[string]Config{
+		"COORD_ENDPOINTS": {},
+		"host:port":       {Endpoints: []string{"node.invalid"}},
+		"asks for TLS":    {Endpoints: []string{"https://node.invalid:1"}},
+		"COORD_CA":        {Endpoints: one, CertFile: "go.mod"},
+		"no certificate":  {Endpoints: one, CAFile: "go.mod"},
+		"ID/UID":          {Endpoints: one, Cluster: "/x"},
+		"HostClock":       {Endpoints: one, HostClock: "go.mod"},
+	} {
+		if _, err := NewClient(config); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestLockNames(t *testing.T) {
+	for name, want := range map[string]string{
+		"anna@example.org":      "anna@example.org",
+		"anna+shop@example.org": "anna@2Bshop@40example.org@@0da832b626e76d9decd1c73c94d27b13",
+		"Müller":                "M@C3@BCller@@a78429899bb825ce667d25d92e2cde48",
+		"/in/a.csv":             "0@-@2Fin@2Fa.csv@@ce7e0cc0fa7e65e6700c1f303df28ac5",
+	} {
+		if got := lockGroup(name); got != want {
+			t.Errorf("%s: got %s", name, got)
+		}
+	}
+}
