@@ -124,6 +124,9 @@ func (s *session) loop(result chan<- error) {
 	defer s.keepOnly(nil)
 	finish := sync.OnceFunc(func() { result <- s.result })
 	defer finish()
+	warn := sync.OnceFunc(func() {
+		s.log(slog.LevelWarn, "no node has confirmed the release, so others may have to wait for the lease", nil)
+	})
 	for leftAt := lease.Time(0); s.client.alive.Err() == nil; {
 		now := s.client.clock.Now()
 		s.attemptIfDue(now)
@@ -139,6 +142,7 @@ func (s *session) loop(result chan<- error) {
 		}
 		if out.Left {
 			if leftAt = cmp.Or(leftAt, now); now > leftAt+closeWait {
+				warn()
 				finish()
 			}
 			if now > leftAt+closeRetries || s.isLock() && s.machine.Opening() && len(s.links) == 0 {

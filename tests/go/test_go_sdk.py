@@ -1,0 +1,190 @@
+"""Go programs from outside the checkout, with real nodes, Python members and a router."""
+
+import asyncio
+import re
+import shutil
+import signal
+import sys
+from asyncio.subprocess import PIPE, STDOUT
+from contextlib import AsyncExitStack
+
+import pytest
+
+import coord
+from coord.api.v1 import admin_pb2
+from coord.daemon.local import LocalCluster
+from coord.errors import LockTimeout
+from tests.support.cluster.failsafe import admin
+from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
+from tests.support.cluster.routes import open_route
+from tests.support.go import MODULE, build, go
+from tests.support.router import RouterProcess, calling, join, until_answers, until_more
+from tools.harness.secure_cluster import SecureCluster
+from tools.polling import eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("go")]
+
+GROUP = '[[group]]\nname = "payments"\n'
+LONG_LEASE = '[timing]\nlease_default = "20s"\n'
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory):
+    """The README's program and the examples, in a module of their own."""
+    folder = tmp_path_factory.mktemp("go")
+    shutil.copytree(MODULE / "examples", folder, dirs_exist_ok=True)
+    source = re.search(r"```go\n(.*?)```", (MODULE / "README.md").read_text(), re.DOTALL)[1]
+    (folder / "main.go").write_text(source)
+    shutil.copy(MODULE / "go.sum", folder)  # Saves looking the checksums up.
+    go("mod", "init", "readme", cwd=folder)
+    go("mod", "edit", f"-replace=coord.invalid/coord={MODULE}", cwd=folder)
+    go("mod", "tidy", cwd=folder)
+    return build("...", tmp_path_factory.mktemp("bin"), cwd=folder)
+
+
+@pytest.fixture
+async def stack():
+    async with AsyncExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def start(programs, stack):
+    async def start(cluster, name, *arguments, **variables):
+        variables["COORD_ENDPOINTS"] = ",".join(cluster.endpoints)
+        process = await asyncio.create_subprocess_exec(
+            programs / name, *arguments, env=variables, stdin=PIPE, stdout=PIPE, stderr=STDOUT
+        )
+        stack.push_async_callback(process.communicate)
+        stack.callback(lambda: process.returncode is None and process.kill())
+        return process
+
+    return start
+
+
+async def until_printed(process, text):
+    """Returns the term in that line, or 0."""
+    async with asyncio.timeout(60):
+        async for line in process.stdout:
+            print(process.pid, line)
+            if text in line.decode():
+                return int((re.findall(rb"term (\d+)", line) or [0])[0])
+    raise AssertionError(f"it exited without printing {text!r}")
+
+
+async def test_the_program_of_the_readme_fails_over_and_a_watch_follows(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(SecureCluster(tmp_path, GROUP + 'lease = "5s"\n'))
+    access = cluster.variables("member")
+    watch = await start(cluster, "watch", "payments", **access)
+    await until_printed(watch, "nobody serves")
+    await until_printed(await start(cluster, "watch", "ledger", **access), "no such group")
+    stranger = await start(cluster, "readme", "c", **access | {"COORD_TOKEN": "wrong"})
+    await until_printed(stranger, "access denied")
+    assert await stranger.wait() == 1
+
+    first = await start(cluster, "readme", "a", **access)
+    term = await until_printed(watch, "a serves")
+    second = await start(cluster, "readme", "b", **access)
+    first.kill()
+    assert await until_printed(second, "working under") > term
+    assert await until_printed(watch, "b serves") > term
+
+
+async def test_locks_in_go_and_python_exclude_each_other(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=LONG_LEASE))
+    name, options = "/Müller" * 20, {"endpoints": cluster.endpoints, "create": True}
+    async with coord.lock(name, **options) as first:
+        waiter = await start(cluster, "lock", name)
+        await until_printed(await start(cluster, "lock", "-no-wait", name), "the lock is not free")
+    term = await until_printed(waiter, "locked")
+    with pytest.raises(LockTimeout):
+        await stack.enter_async_context(coord.lock(name, timeout_ms=0, **options))
+    waiter.stdin.close()
+    async with coord.lock(name, **options) as last:
+        assert first.term < term < last.term
+    assert await waiter.wait() == 0
+
+
+@pytest.mark.needs("haproxy")
+async def test_planned_moves_between_go_and_python_fail_no_request(tmp_path, stack, start):
+    cluster = LocalCluster(tmp_path, nodes=1, settings=LONG_LEASE + GROUP)
+    await stack.enter_async_context(cluster)
+    front, back, *_ = cluster.spare_ports
+    router = await stack.enter_async_context(RouterProcess(cluster, front))
+    service = await start(cluster, "service", "payments", "go", f"127.0.0.1:{back}")
+    await eventually(lambda: router.is_registered)
+    await until_answers(front, "go")
+    await join(stack, cluster, "python")
+    async with calling(front) as outcomes:
+        for name in ("python", "go"):
+            request = admin_pb2.SwitchoverRequest(group="payments", to=name)
+            await admin(cluster, "Switchover", request)
+            await until_more(outcomes, name)
+        service.terminate()
+        assert await service.wait() == 0
+        await until_more(outcomes, "python")
+    assert set(outcomes.values()) == {"go", "python"}
+
+
+@pytest.mark.extended
+async def test_a_watch_leaves_a_frozen_node(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path))
+    # With a named cluster, it begins at the first endpoint.
+    name = (await cluster.status("n1")).header.cluster_id
+    watch = await start(cluster, "watch", "payments", COORD_CLUSTER=name)
+    await until_printed(watch, "nobody serves")
+    node = cluster.nodes["n1"].process
+    node.send_signal(signal.SIGSTOP)
+    stack.callback(node.send_signal, signal.SIGCONT)
+    await start(cluster, "readme", "a", COORD_CLUSTER=name)
+    assert await until_printed(watch, "a serves")
+
+
+@pytest.mark.extended
+async def test_members_share_the_slots_of_a_group(tmp_path, stack, start):
+    settings = LONG_LEASE + GROUP + "slots = 4\n"
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=settings))
+    client = await stack.enter_async_context(coord.Client(cluster.endpoints))
+
+    async def owners_are(names):
+        owners = [await client.primary("payments", slot=slot) for slot in range(4)]
+        return sorted(owner.member for owner in owners if owner) == list(names)
+
+    first = await start(cluster, "readme", "a")
+    await eventually(lambda: owners_are("aaaa"))
+    await start(cluster, "readme", "b")
+    await eventually(lambda: owners_are("aabb"))
+    first.terminate()
+    await eventually(lambda: owners_are("bbbb"))
+    assert await first.wait() == 0
+
+
+@pytest.mark.extended
+async def test_a_member_and_a_watch_follow_a_restore(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, settings=SETTINGS))
+
+    async def backup(verb, *options):
+        command = (sys.executable, "-c", "from coord.cli.main import main; main()", "backup", verb)
+        arguments = (tmp_path / "backup", "--config", cluster.config, *options)
+        assert await (await asyncio.create_subprocess_exec(*command, *arguments)).wait() == 0
+
+    watch = await start(cluster, "watch", "payments")
+    await start(cluster, "readme", "a")
+    term = await until_printed(watch, "a serves")
+    await backup("save")
+    await asyncio.gather(*map(cluster.kill, cluster.nodes))
+    reconfigure_as_new_cluster(cluster, 1)
+    await backup("restore", "--yes")
+    await asyncio.gather(*map(cluster.start, cluster.nodes))
+    while term < 2**40:
+        term = await until_printed(watch, "a serves")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["certificate", "nginx"])
+async def test_a_member_joins_and_leaves_on_other_routes(tmp_path, stack, start, kind):
+    route = await stack.enter_async_context(open_route(tmp_path, kind))
+    member = await start(route, "readme", "a", **route.variables)
+    assert await until_printed(member, "working under")
+    member.terminate()
+    assert await member.wait() == 0
