@@ -305,6 +305,10 @@ class Member {
     const { session } = this
     if (BigInt(roles.index) < BigInt(session.roles.index)) return // Rule 10: it is outdated.
     const before = session.granted
+    if (roles.failsafe && !session.roles.failsafe) {
+      this.onError(new Error('this member does not support failsafe mode, and cannot take over while it is on: ' +
+        `coordctl group set ${this.registration.group} --failsafe off`))
+    }
     session.roles = roles
     this.releaseTimeout = milliseconds(roles.release_timeout) || this.releaseTimeout
     const { granted } = session

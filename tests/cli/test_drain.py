@@ -74,3 +74,12 @@ def test_a_new_primary_that_does_not_serve_fails_the_drain(coordctl, node, monke
     result = coordctl("drain", "--zone", "a")
     assert result.exit_code == 1
     assert "payments: gateway-2 is failing: port 80 refuses" in result.stderr
+
+
+def test_a_group_that_is_left_without_a_successor_is_reported_once(coordctl, node) -> None:
+    node.responses["ListTransitions"] = admin_pb2.ListTransitionsResponse()
+    node.responses["Drain"] = [leaving("payments"), leaving()]
+    for response in node.responses["Drain"]:
+        response.successor_warnings["payments"] = "no possible successor"
+    result = coordctl("drain", "--zone", "a")
+    assert (result.exit_code, result.stderr) == (0, "warning: no possible successor\n")

@@ -99,12 +99,21 @@ class UpdateGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class UpdateGroupResponse(_message.Message):
-    __slots__ = ("header", "group")
+    __slots__ = ("header", "group", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     group: _types_pb2.Group
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[_types_pb2.Group, _Mapping]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[_types_pb2.Group, _Mapping]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class DeleteGroupRequest(_message.Message):
     __slots__ = ("name", "request_id", "dry_run")
@@ -191,14 +200,23 @@ class DrainRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class DrainResponse(_message.Message):
-    __slots__ = ("header", "moving", "leaving")
+    __slots__ = ("header", "moving", "leaving", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     MOVING_FIELD_NUMBER: _ClassVar[int]
     LEAVING_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     moving: _containers.RepeatedScalarFieldContainer[str]
     leaving: _containers.RepeatedCompositeFieldContainer[Departure]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., moving: _Optional[_Iterable[str]] = ..., leaving: _Optional[_Iterable[_Union[Departure, _Mapping]]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., moving: _Optional[_Iterable[str]] = ..., leaving: _Optional[_Iterable[_Union[Departure, _Mapping]]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Departure(_message.Message):
     __slots__ = ("group", "member", "slots", "to", "lock")
@@ -249,10 +267,19 @@ class RemoveMemberRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class RemoveMemberResponse(_message.Message):
-    __slots__ = ("header",)
+    __slots__ = ("header", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class SwitchoverRequest(_message.Message):
     __slots__ = ("group", "to", "slot", "reason", "request_id", "dry_run", "force")
@@ -273,14 +300,23 @@ class SwitchoverRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ..., force: bool = ...) -> None: ...
 
 class SwitchoverResponse(_message.Message):
-    __slots__ = ("header", "transition", "losses")
+    __slots__ = ("header", "transition", "losses", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TRANSITION_FIELD_NUMBER: _ClassVar[int]
     LOSSES_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     transition: _types_pb2.Transition
     losses: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ..., losses: _Optional[_Iterable[str]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ..., losses: _Optional[_Iterable[str]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class FailoverRequest(_message.Message):
     __slots__ = ("group", "to", "slot", "now", "reason", "request_id", "dry_run")
@@ -301,14 +337,23 @@ class FailoverRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., now: bool = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class FailoverResponse(_message.Message):
-    __slots__ = ("header", "transition", "losses")
+    __slots__ = ("header", "transition", "losses", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TRANSITION_FIELD_NUMBER: _ClassVar[int]
     LOSSES_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     transition: _types_pb2.Transition
     losses: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ..., losses: _Optional[_Iterable[str]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., transition: _Optional[_Union[_types_pb2.Transition, _Mapping]] = ..., losses: _Optional[_Iterable[str]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class PauseRequest(_message.Message):
     __slots__ = ("group", "reason", "duration", "request_id", "dry_run")
@@ -728,7 +773,16 @@ class ApplyConfigRequest(_message.Message):
     def __init__(self, settings: _Optional[_Union[ClusterSettings, _Mapping]] = ..., previous: _Optional[_Union[ClusterSettings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[GroupConfig, _Mapping]]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class ApplyConfigResponse(_message.Message):
-    __slots__ = ("header",)
+    __slots__ = ("header", "successor_warnings")
+    class SuccessorWarningsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
+    successor_warnings: _containers.ScalarMap[str, str]
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., successor_warnings: _Optional[_Mapping[str, str]] = ...) -> None: ...

@@ -51,7 +51,7 @@ def role(settings: CliSettings, group: str, member: str | None, libpq: bool) -> 
     \b
     Examples:
       coordctl role payments
-      coordctl role payments --member gateway-1; test $? = 8 && ./nightly-job
+      coordctl role payments --member gateway-1
       hosts=$(coordctl role orders --libpq) && psql "$hosts dbname=orders user=shop"
     """
     cluster = connect(settings)

@@ -19,6 +19,7 @@ import click
 import grpc
 from google.protobuf.message import Message
 
+from coord.cli.output.render import WARN, colorize, printable, wrap
 from coord.cli.rpc.channels import CliChannels, Unreachable
 from coord.cli.rpc.guard import ClusterGuard
 from coord.client.transport.causes import proxy_note
@@ -154,6 +155,8 @@ class ClusterClient:
         self._token_file = token_file
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
+        self._warned: set[str] = set()
+        """The groups that this command has reported to be without a successor."""
 
     def timeout_s(self, default_timeout_ms: int = DEFAULT_TIMEOUT_MS) -> float:
         """Return the value of --timeout, or else the default, in seconds."""
@@ -191,7 +194,7 @@ class ClusterClient:
         Raises the CoordError that the cluster returned, or Unavailable or OutcomeUnknown if no node
         completed the request.
         """
-        return self.run(
+        response = self.run(
             self._call_with_retries(
                 PendingRequest(request),
                 response_type,
@@ -200,6 +203,12 @@ class ClusterClient:
                 accept,
             )
         )
+        for group, text in sorted(getattr(response, "successor_warnings", {}).items()):
+            if group not in self._warned:
+                self._warned.add(group)
+                line = wrap(f"warning: {printable(text)}", indent="  ", err=True)
+                click.echo(colorize(line, WARN), err=True)
+        return response
 
     def call_each(
         self, request: Message, response_type: type[Response]

@@ -22,6 +22,7 @@ from coord.errors import Conflict, InvalidArgument
 from coord.node.interface import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter
+from coord.server.admin.successors import SuccessorCheck
 from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
@@ -85,9 +86,15 @@ class ConfigurationHandlers:
         _check_settings(command.settings, self._coordinator.state.settings)
         self._check_groups(command.groups)
         state = await self._submitter.submit(command, call, dry_run=request.dry_run)
-        if not request.dry_run:
-            await self._wait_for_reports(state.applied, call)
-        return admin_pb2.ApplyConfigResponse(header=self._headers.now())
+        check = SuccessorCheck(self._coordinator, call)
+        async with asyncio.TaskGroup() as waits:
+            if not request.dry_run:
+                waits.create_task(self._wait_for_reports(state.applied, call))
+            names = [group.name for group in command.groups]
+            warnings = await check.after_settings(state, names, dry_run=request.dry_run)
+        return admin_pb2.ApplyConfigResponse(
+            header=self._headers.now(), successor_warnings=warnings
+        )
 
     def _check_level(self) -> None:
         """An older node would stop at the log entry, because it cannot decode it."""

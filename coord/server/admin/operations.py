@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter
 from typing import Any, Final
 
-from coord.api.v1 import admin_pb2, types_pb2
+from coord.api.v1 import admin_pb2
 from coord.core.commands import (
     DeleteGroup,
     EndWait,
@@ -23,12 +23,13 @@ from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, NodeName, 
 from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
-from coord.core.state import Transition
+from coord.core.state import State, Transition
 from coord.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from coord.node.interface import Coordinator
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
 from coord.server.admin.submit import CommandSubmitter
+from coord.server.admin.successors import SuccessorCheck
 from coord.server.admin.switchover import forced_losses, run_failover, run_switchover
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
@@ -73,7 +74,8 @@ class Operations:
         self, request: admin_pb2.CreateGroupRequest, call: AdminCall
     ) -> admin_pb2.CreateGroupResponse:
         check_name("group", request.name)
-        group = await self._put_group(request, 0, "create", call)
+        state = await self._put_group(request, 0, "create", call)
+        group = self._queries.group_to_proto(find_group(state, request.name))
         return admin_pb2.CreateGroupResponse(header=self._headers.now(), group=group)
 
     async def UpdateGroup(
@@ -85,12 +87,19 @@ class Operations:
                 "not overwrite each other",
                 field="generation",
             )
-        group = await self._put_group(request, request.generation, "update", call)
-        return admin_pb2.UpdateGroupResponse(header=self._headers.now(), group=group)
+        state = await self._put_group(request, request.generation, "update", call)
+        group = self._queries.group_to_proto(find_group(state, request.name))
+        header = self._headers.now()
+        warnings = await SuccessorCheck(self._coordinator, call).after_settings(
+            state, [GroupName(request.name)], dry_run=request.dry_run
+        )
+        return admin_pb2.UpdateGroupResponse(
+            header=header, group=group, successor_warnings=warnings
+        )
 
     async def _put_group(
         self, request: Any, generation: int, action: str, call: AdminCall
-    ) -> types_pb2.Group:
+    ) -> State:
         command = PutGroup(
             name=GroupName(request.name),
             spec=spec_from_proto(request.spec),
@@ -100,7 +109,7 @@ class Operations:
         added = self._check_growth(command)
         self._slots_pending += added
         try:
-            state = await self._submitter.submit(command, call, dry_run=request.dry_run)
+            return await self._submitter.submit(command, call, dry_run=request.dry_run)
         except AlreadyExists as error:
             group = self._coordinator.state.groups.get(command.name)
             if group and not group.deleting and group.spec == command.spec:
@@ -108,7 +117,6 @@ class Operations:
             raise
         finally:
             self._slots_pending -= added
-        return self._queries.group_to_proto(find_group(state, request.name))
 
     def _check_growth(self, command: PutGroup) -> int:
         """How many slots the command adds. Raises Conflict above the cluster's limit."""
@@ -179,7 +187,15 @@ class Operations:
     ) -> admin_pb2.DrainResponse:
         command = self._drain_command(request, call, drained=True, reason=request.reason)
         leaving = self._predict_departures(request)
-        await self._submitter.submit(command, call, dry_run=request.dry_run)
+        state = await self._submitter.submit(command, call, dry_run=request.dry_run)
+        names = {command.group}
+        if command.place:
+            names = {
+                one.group
+                for one in state.sessions.values()
+                if command.place in (f"zone:{one.zone}", f"region:{one.region}")
+            }
+        warnings = await SuccessorCheck(self._coordinator, call).after_change(state, sorted(names))
         moving = [
             f"{departure.group}: {departure.member} keeps the lock until it releases it"
             if departure.lock
@@ -188,7 +204,9 @@ class Operations:
         ]
         if len(leaving) > MOVES_LISTED_MAX:
             moving.append(f"and {len(leaving) - MOVES_LISTED_MAX} more")
-        return admin_pb2.DrainResponse(header=self._headers.now(), moving=moving, leaving=leaving)
+        return admin_pb2.DrainResponse(
+            header=self._headers.now(), moving=moving, leaving=leaving, successor_warnings=warnings
+        )
 
     async def Undrain(
         self, request: admin_pb2.UndrainRequest, call: AdminCall
@@ -279,8 +297,14 @@ class Operations:
             member=MemberId(request.member),
             **self._submitter.common_fields("remove", request, call),
         )
-        await self._submitter.submit(command, call, dry_run=request.dry_run)
-        return admin_pb2.RemoveMemberResponse(header=self._headers.now())
+        was_live = self._coordinator.state.session_of(command.group, command.member) is not None
+        state = await self._submitter.submit(command, call, dry_run=request.dry_run)
+        warnings = await SuccessorCheck(self._coordinator, call).after_change(
+            state, [command.group], removed=command.member if was_live else ""
+        )
+        return admin_pb2.RemoveMemberResponse(
+            header=self._headers.now(), successor_warnings=warnings
+        )
 
     # ---- primaries ----
 
@@ -312,6 +336,9 @@ class Operations:
             response.transition.CopyFrom(transition_to_proto(transition))
         successors = (move.new_owner for move in response.transition.moves)
         response.losses.extend(losses[one] for one in successors if one in losses)
+        for moved in response.transition.moves[:1]:
+            check = SuccessorCheck(self._coordinator, call)
+            response.successor_warnings.update(check.after_move(group, moved.new_owner))
         return response
 
     async def Failover(
@@ -339,6 +366,8 @@ class Operations:
         transition = await self._wait_for_confirmation(GroupName(request.group), index)
         if transition is not None:
             response.transition.CopyFrom(transition_to_proto(transition))
+        check = SuccessorCheck(self._coordinator, call)
+        response.successor_warnings.update(check.after_move(GroupName(request.group), request.to))
         return response
 
     async def _wait_for_confirmation(self, group: GroupName, index: LogIndex) -> Transition | None:

@@ -227,6 +227,7 @@ def _failsafe_warnings(
     others = [s for s in list_unregistered(state, group, wall_ms) if s is not owner]
     for session in others[:NAMED_MAX]:
         member, why = session.member, f": {failsafe.why_ineligible(state, session)}"
+        why += f"; if its client lacks the mode: coordctl group set {group.name} --failsafe off"
         yield GroupCode.FAILSAFE_UNREGISTERED(f"{member} is not eligible", why, member=member)
 
 
