@@ -37,7 +37,7 @@ pytestmark = pytest.mark.slow
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
 PARTS = {
-    "programs": r"nightly-job|psql|backup (save|restore|inspect)"
+    "programs": r"role payments --member|psql|backup (save|restore|inspect)"
     r"|coordctl (certs|deploy|fence|init|lock|router|service|replace-host|recover|uninstall)",
     "removals": r"--now|drill run.*crash|end-wait|transfer-leader|member remove"
     r"|group (create|delete)|node (add|remove|replace)",
@@ -154,13 +154,12 @@ def testbed(tmp_path, monkeypatch):
 
 
 def check_roles(testbed):
-    for program in ("nightly-job", "psql"):
-        Path(program).write_text('#!/bin/sh\necho "RAN $*"\n')
-        Path(program).chmod(0o755)
-    (cron,), (psql,) = testbed.take("nightly-job"), testbed.take("psql")
-    assert "RAN" in run(cron)
+    Path("psql").write_text('#!/bin/sh\necho "RAN $*"\n')
+    Path("psql").chmod(0o755)
+    (query,), (psql,) = testbed.take("role payments --member"), testbed.take("psql")
+    assert invoke(query)[0] == 8
     for other in ("gateway-2", "unknown"):
-        assert "RAN" not in invoke(cron.replace("gateway-1", other))[1]
+        assert invoke(query.replace("gateway-1", other))[0] != 8
     assert "RAN" not in invoke(psql)[1]  # Without hosts it would connect to a local database.
     testbed.join("orders", "db-1", "a")
     assert "RAN host=127.0.0.1 port=1 " in run(psql)

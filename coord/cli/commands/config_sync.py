@@ -161,13 +161,16 @@ def apply(settings: CliSettings, file: Path | None, yes: bool, change: ChangeOpt
     """
     comparison = Comparison(settings, file)
     changes, notes = comparison.select(Action.APPLY), list(comparison.consequences())
+    warnings: dict[str, str] = {}
     if changes:
         check_support(comparison.client, comparison.plan.settings, *comparison.plan.groups)
-        _confirm_and_apply(settings, comparison, notes, change, ask=not yes)
+        warnings = _confirm_and_apply(settings, comparison, notes, change, ask=not yes)
     remaining = comparison.select(Action.RELOAD, Action.RESTART, Action.MANUAL)
     if settings.as_json:
         result = {"dry_run": change.dry_run, "applied": list(map(asdict, changes)), "notes": notes}
-        settings.show_json(result | comparison.to_json(remaining))
+        settings.show_json(
+            result | {"successor_warnings": warnings} | comparison.to_json(remaining)
+        )
     else:
         done = change.format_result(f"Applied {pluralize(len(changes), 'change')}.")
         click.echo(done[0] if changes else "Nothing to apply.")
@@ -185,8 +188,10 @@ def _confirm_and_apply(
     change: ChangeOptions,
     *,
     ask: bool,
-) -> None:
-    def send(*, dry_run: bool) -> None:
+) -> dict[str, str]:
+    """Returns the response's `successor_warnings`."""
+
+    def send(*, dry_run: bool) -> admin_pb2.ApplyConfigResponse:
         request = admin_pb2.ApplyConfigRequest(
             settings=settings_to_proto(comparison.plan.settings),
             previous=settings_to_proto(comparison.cluster.settings),
@@ -194,7 +199,7 @@ def _confirm_and_apply(
             request_id=change.request_id,
             dry_run=dry_run,
         )
-        comparison.client.call(request, admin_pb2.ApplyConfigResponse)
+        return comparison.client.call(request, admin_pb2.ApplyConfigResponse)
 
     ask = ask and not change.dry_run
     if ask or not settings.as_json:
@@ -203,4 +208,4 @@ def _confirm_and_apply(
     if ask:
         send(dry_run=True)  # A refusal comes before the question.
         confirm_or_exit(f"Apply this to cluster '{comparison.cluster.settings.cluster_id}'?")
-    send(dry_run=change.dry_run)
+    return dict(send(dry_run=change.dry_run).successor_warnings)

@@ -62,7 +62,9 @@ function confirm({ title, effects, fields = [], method, request, verb, danger, c
     try {
       const response = await run(method, { ...buildRequest(), dry_run: true });
       if (!open.current()) return;
-      findings.replaceChildren(...(checked?.(response) ?? []).map((line) => html("p.loss", line)));
+      const warnings = Object.values(response.successor_warnings ?? {});
+      const lines = [...(checked?.(response) ?? []), ...warnings.map((one) => `Warning: ${one}`)];
+      findings.replaceChildren(...lines.map((line) => html("p.loss", line)));
       open.go.disabled = false;
     } catch (error) {
       if (!open.current()) return;
