@@ -156,7 +156,7 @@ class SuccessorCheck:
 def _has_successor(state: State, group: Group, barred: Mapping[str, str], to: str) -> bool:
     """Whether each owner has one, once the moves that are due have been made."""
     sessions, members = _services(state, group), state.members[group.name]
-    eligible: set[str] = {one.member for one in sessions} - barred.keys()
+    eligible: set[str] = {one.member for one in sessions if one.member not in barred}
     if to and len(group.slots) == 1:
         return bool(eligible - {to})
     load = count_slots(state, group)
