@@ -63,13 +63,12 @@ def test_the_wheel_works_without_the_source(dist: Path, tmp_path: Path) -> None:
         assert "Usage:" in output, program
 
 
-def test_both_wheels_have_the_same_files_and_no_simulator(dist: Path) -> None:
+def test_both_wheels_have_the_same_files(dist: Path) -> None:
     def files(wheel: Path | io.BytesIO) -> set[str]:
         with zipfile.ZipFile(wheel) as archive:
             return {name for name in archive.namelist() if name.startswith("coord/")}
 
     deployed, built = build_package(), files(*dist.glob("*.whl"))
-    assert not [name for name in built if name.startswith("coord/sim/")]
     assert files(io.BytesIO(deployed.files[deployed.wheel_name])) == built
 
 

@@ -34,8 +34,7 @@ class Package:
 def build_package() -> Package:
     installed = distribution("coord")
     setup = _read(deploy_files(), *SETUP_FILES)
-    code = _read(PACKAGE.parent, PACKAGE.name)
-    entries = {name: content for name, content in code.items() if not name.startswith("coord/sim/")}
+    entries = _read(PACKAGE.parent, PACKAGE.name)
     entries |= {SETUP_PREFIX + name: content for name, content in setup.items()}
     digest = sha256(_record(entries).encode()).hexdigest()[:16]
 

@@ -9,8 +9,8 @@ from coord.core.ids import NodeName
 from coord.core.nodes import Node, initial_roster
 from coord.daemon.join_guard import FILE_NAME, JoinGuard
 from coord.errors import StorageError
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
+from tools.sim.env.disk import MemoryDisk
 
 OTHERS = [NodeName("n2"), NodeName("n3")]
 

@@ -11,9 +11,9 @@ from coord.core.state import State
 from coord.daemon.join_guard import FILE_NAME, TEMPORARY_NAME, JoinGuard
 from coord.engine.bootstrap import ORIGIN
 from coord.errors import StorageError
-from coord.sim.env.disk import MemoryDisk
-from coord.sim.env.rng import SimRandomSource
 from coord.store.v1.peer_pb2 import Hello
+from tools.sim.env.disk import MemoryDisk
+from tools.sim.env.rng import SimRandomSource
 
 INITIAL = initial_roster(["n1", "n2"])
 REPLACED = INITIAL.with_node(Node(name="n2"))

@@ -14,9 +14,9 @@ from coord.daemon.join_guard import JoinGuard
 from coord.daemon.peers import PeerAddresses, Peers
 from coord.errors import ConfigError
 from coord.server.rpc.auth import Authorizer
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
+from tools.sim.env.disk import MemoryDisk
 
 CONFIG = load(Path(__file__).parents[2] / "cluster.toml")
 N1, N2, N3 = (node.name for node in CONFIG.nodes)

@@ -11,9 +11,9 @@ from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import ConfigError
 from coord.node.findings import NAME, FatalFindings, find_rollback
 from coord.node.state_check import StateCheck, StateDiverged
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
 from tests.support.randomness import SeededRandom
+from tools.sim.env.disk import MemoryDisk
 
 THREE = initial_roster(["n1", "n2", "n3"])
 

@@ -18,10 +18,10 @@ from coord.node.state_check import (
     divergences,
     explain,
 )
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
 from coord.wire.states import state_digest
 from tests.support.node.reports import THREE, report
+from tools.sim.env.disk import MemoryDisk
 
 
 class Node:

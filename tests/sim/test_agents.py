@@ -3,10 +3,10 @@
 import pytest
 
 from coord.core.planning.requests import switchover
-from coord.sim.cluster.agent import SETUPS
-from coord.sim.env.clock import MS
-from coord.sim.options import Options
-from coord.sim.runner import Simulation
+from tools.sim.cluster.agent import SETUPS
+from tools.sim.env.clock import MS
+from tools.sim.options import Options
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

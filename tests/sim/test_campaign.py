@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from coord.sim import __main__ as program
-from coord.sim.campaign import Campaign, shrink
-from coord.sim.runner import RunResult
+from tools.sim import __main__ as program
+from tools.sim.campaign import Campaign, shrink
+from tools.sim.runner import RunResult
 
 
 @dataclass(frozen=True, slots=True)

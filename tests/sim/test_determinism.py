@@ -8,7 +8,7 @@ from functools import cache
 
 import pytest
 
-from coord.sim.runner import Simulation
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

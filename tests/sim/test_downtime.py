@@ -6,8 +6,8 @@ import pytest
 
 from coord.core.planning.assignment import recent_failovers
 from coord.core.state import Cause
-from coord.sim.faults.wall_clocks import _report
-from coord.sim.scenario import GROUP, Scenario
+from tools.sim.faults.wall_clocks import _report
+from tools.sim.scenario import GROUP, Scenario
 
 pytestmark = pytest.mark.slow
 

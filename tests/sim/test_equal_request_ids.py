@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from coord.client.member.registration import Registration
-from coord.sim.cluster import session_handler
-from coord.sim.scenario import Scenario
 from coord.wire.api import opening_from_proto
+from tools.sim.cluster import session_handler
+from tools.sim.scenario import Scenario
 
 pytestmark = pytest.mark.slow
 

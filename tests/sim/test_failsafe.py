@@ -7,12 +7,12 @@ from itertools import count
 
 import pytest
 
-from coord.sim import __main__ as program
-from coord.sim.mutants import failsafe
-from coord.sim.mutants.catalog import mutants_in, run_mutant
-from coord.sim.options import node_names
-from coord.sim.runner import Simulation, failsafe_options, ordinary_options
 from tests.support.mutant_seeds import seeds_for
+from tools.sim import __main__ as program
+from tools.sim.mutants import failsafe
+from tools.sim.mutants.catalog import mutants_in, run_mutant
+from tools.sim.options import node_names
+from tools.sim.runner import Simulation, failsafe_options, ordinary_options
 
 pytestmark = pytest.mark.slow
 

@@ -7,9 +7,9 @@ from itertools import permutations
 import pytest
 
 from coord.core.state import GroupSpec
-from coord.sim.env.clock import SECOND
-from coord.sim.options import GroupOptions, Options, node_names
-from coord.sim.runner import Simulation
+from tools.sim.env.clock import SECOND
+from tools.sim.options import GroupOptions, Options, node_names
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.runner import Simulation, ordinary_options
+from tools.sim.runner import Simulation, ordinary_options
 
 pytestmark = pytest.mark.slow
 

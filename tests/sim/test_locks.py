@@ -7,8 +7,8 @@ import pytest
 from coord.client.locks.holding import Holding
 from coord.client.locks.tracker import LockTracker
 from coord.core.fsm import locks
-from coord.sim.options import Options
-from coord.sim.runner import Simulation, lock_options
+from tools.sim.options import Options
+from tools.sim.runner import Simulation, lock_options
 
 pytestmark = pytest.mark.slow
 

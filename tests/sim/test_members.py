@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.sim.env.clock import MS
-from coord.sim.scenario import Scenario
+from tools.sim.env.clock import MS
+from tools.sim.scenario import Scenario
 
 pytestmark = pytest.mark.slow
 

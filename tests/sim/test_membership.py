@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.env.rng import SimRandomSource
-from coord.sim.faults.catalog import FAULTS
-from coord.sim.faults.membership import latest_membership
-from coord.sim.options import draw_options
-from coord.sim.runner import Simulation
+from tools.sim.env.rng import SimRandomSource
+from tools.sim.faults.catalog import FAULTS
+from tools.sim.faults.membership import latest_membership
+from tools.sim.options import draw_options
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

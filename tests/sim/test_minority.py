@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.mutants.catalog import run_mutant, select_mutants
-from coord.sim.runner import Simulation, minority_options, ordinary_options
+from tools.sim.mutants.catalog import run_mutant, select_mutants
+from tools.sim.runner import Simulation, minority_options, ordinary_options
 
 
 def test_many_ordinary_runs_end_with_a_troubled_minority():

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from coord.node.replica import Replica
-from coord.sim.aliases import MUTANT_ALIASES
-from coord.sim.mutants import host
-from coord.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
-from coord.sim.patches import PatchError
 from tests.support.mutant_seeds import seeds_for
+from tools.sim.aliases import MUTANT_ALIASES
+from tools.sim.mutants import host
+from tools.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
+from tools.sim.patches import PatchError
 
 QUICK = (
     *(mutant.name for mutant in mutants_in(host)),

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.sim.checks.overload import overload_options
-from coord.sim.mutants import overload
-from coord.sim.mutants.catalog import mutants_in, run_mutant
-from coord.sim.runner import Simulation
 from tests.support.mutant_seeds import seeds_for
+from tools.sim.checks.overload import overload_options
+from tools.sim.mutants import overload
+from tools.sim.mutants.catalog import mutants_in, run_mutant
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
 from coord.node.leader import Leader
-from coord.sim.env.rng import SimRandomSource
-from coord.sim.runner import Simulation
+from tools.sim.env.rng import SimRandomSource
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.env.rng import SimRandomSource
-from coord.sim.faults.catalog import FAULTS
-from coord.sim.options import draw_options
-from coord.sim.runner import Simulation, ordinary_options
+from tools.sim.env.rng import SimRandomSource
+from tools.sim.faults.catalog import FAULTS
+from tools.sim.options import draw_options
+from tools.sim.runner import Simulation, ordinary_options
 
 pytestmark = pytest.mark.slow
 

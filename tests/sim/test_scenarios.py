@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.sim.scenario import Scenario, replay
+from tools.sim.scenario import Scenario, replay
 
 SCENARIOS = sorted((Path(__file__).parent.parent / "scenarios").glob("*.txt"))
 

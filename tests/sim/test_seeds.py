@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.sim.env.rng import SimRandomSource
-from coord.sim.options import draw_brief_outages
-from coord.sim.runner import Simulation
+from tools.sim.env.rng import SimRandomSource
+from tools.sim.options import draw_brief_outages
+from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
 

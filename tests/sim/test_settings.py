@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from coord.core.state import FailoverMode
-from coord.sim.cluster import checked_planner
-from coord.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
-from coord.sim.runner import Simulation
 from tests.support.mutant_seeds import seeds_for
+from tools.sim.cluster import checked_planner
+from tools.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
+from tools.sim.runner import Simulation
 
 SEEDS = [str(number) for number in range(1, 21)]
 

@@ -9,11 +9,11 @@ import pytest
 
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Authorizer
-from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import OperatorSessions
 from tests.support.web.fake_node import FakeApi, FakeNode
+from tools.sim.env.rng import SimRandomSource
 
 
 @dataclass

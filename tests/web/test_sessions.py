@@ -13,12 +13,12 @@ from coord.config.certs import create_authority, issue
 from coord.config.tls import TlsIdentity
 from coord.errors import PermissionDenied, Unauthenticated
 from coord.server.rpc.auth import Authorizer
-from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import start_http
 from coord.web.sessions import OperatorSessions
 from tests.support.web.browser import Browser
 from tests.support.web.fake_node import FakeApi, FakeNode
+from tools.sim.env.rng import SimRandomSource
 
 PAUSE = {"group": "payments", "reason": "upgrade"}
 

@@ -18,9 +18,9 @@ from contextlib import (
     suppress,
 )
 
-from coord.sim.env.rng import SimRandomSource
 from tools.chaos.network import LinkConditions
 from tools.chaos.testbed import Testbed, signal_process
+from tools.sim.env.rng import SimRandomSource
 
 Fault = Callable[[Testbed, str, random.Random], AbstractAsyncContextManager[None]]
 FLOOD_CONNECTIONS = 300

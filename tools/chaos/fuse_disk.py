@@ -18,7 +18,7 @@ from pathlib import Path
 from struct import Struct
 
 from coord.interfaces import RandomSource
-from coord.sim.env.disk import MemoryDisk
+from tools.sim.env.disk import MemoryDisk
 
 REQUEST = Struct("<IIQQ16x")
 """fuse_in_header: length, opcode, request ID, inode."""

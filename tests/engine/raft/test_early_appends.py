@@ -5,11 +5,11 @@ from coord.core.nodes import Node
 from coord.engine.interface import Ready
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
-from coord.sim.env.disk import PowerLoss
 from coord.store.v1 import peer_pb2
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.safeguards import fails_without
 from tests.support.engine.single_engine import SingleEngine
+from tools.sim.env.disk import PowerLoss
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 

@@ -9,9 +9,9 @@ from coord.engine.raft.validation import LogMismatch
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import SnapshotChunk
 from tests.support.engine.entries import append, log
+from tools.sim.env.disk import MemoryDisk
 
 TERMS = [terms for size in (1, 2, 3, 6) for terms in combinations_with_replacement((1, 2, 3), size)]
 

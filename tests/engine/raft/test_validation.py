@@ -15,8 +15,8 @@ from coord.engine.raft.validation import (
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.env.disk import MemoryDisk
 from tests.support.engine.entries import append, log
+from tools.sim.env.disk import MemoryDisk
 
 
 def test_new_entries_at_the_end_pass_unchanged() -> None:

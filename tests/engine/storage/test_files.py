@@ -16,9 +16,9 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.engine.stored_log import read_log, tail_of
 from coord.errors import StorageError
-from coord.sim.env.disk import MemoryDisk
-from coord.sim.env.rng import SimRandomSource
 from coord.wire.states import encode_state
+from tools.sim.env.disk import MemoryDisk
+from tools.sim.env.rng import SimRandomSource
 
 SNAPSHOT = Snapshot(9, 3, 8, 2, b"last", b"state")
 LEVELLED = encode_state(State(feature_level=3))

@@ -8,8 +8,8 @@ from coord.core.ids import NodeName
 from coord.engine.storage.identity import NodeIdentity, open_identity
 from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
-from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.support.randomness import SeededRandom
+from tools.sim.env.disk import MemoryDisk, PowerLoss
 
 N1 = NodeName("n1")
 

@@ -7,9 +7,9 @@ import pytest
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage.journal import Journal
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.support.engine.journals import content, filled, opened, segments
 from tests.support.randomness import SeededRandom
+from tools.sim.env.disk import MemoryDisk, PowerLoss
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ from coord.engine.storage import sync_record
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import JournalState, Segment, encode_frame, start_record
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.env.disk import MemoryDisk
 from tests.support.engine.journals import content, filled, opened, segments
+from tools.sim.env.disk import MemoryDisk
 
 FIRST, SECOND = Segment(1).name, Segment(2).name
 

@@ -6,8 +6,8 @@ import pytest
 
 from coord.engine.storage.snapshot import NAME, Snapshot, SnapshotStore
 from coord.errors import StorageError
-from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.support.randomness import SeededRandom
+from tools.sim.env.disk import MemoryDisk, PowerLoss
 
 FIRST = Snapshot(7, 2, 6, 1, b"the seventh command", b"state " * 300)
 SECOND = replace(FIRST, index=9, previous_index=8, payload=b"newer " * 400)

@@ -14,9 +14,9 @@ from coord.engine.storage.journal import Journal
 from coord.engine.stored_log import read_log
 from coord.errors import ConfigError, StorageError
 from coord.node.state_check import StateDiverged
-from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.support.engine.journals import content, filled, opened, segments
 from tests.support.randomness import SeededRandom
+from tools.sim.env.disk import MemoryDisk, PowerLoss
 
 FILLERS = {"cut": lambda size: b"", "zeros": bytes, "garbage": SeededRandom(1).token}
 

@@ -12,10 +12,10 @@ from coord.engine.interface import EngineStatus, RaftRole, Ready, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, Unavailable
-from coord.sim.env.disk import MemoryDisk, PowerLoss
-from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
+from tools.sim.env.disk import MemoryDisk, PowerLoss
+from tools.sim.env.rng import SimRandomSource
 
 SETTINGS = EngineSettings(tail_kept=20, free_bytes_min=0)
 

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from coord.core.ids import NodeName
-from coord.sim.env.disk import PowerLoss
 from tests.support.engine.cluster import Cluster
+from tools.sim.env.disk import PowerLoss
 
 
 def power_until(count: int) -> Callable[[str, str], None]:

@@ -2,7 +2,7 @@
 
 from coord.engine.storage.journal import Entry, Journal
 from coord.engine.storage.segments import PREFIX
-from coord.sim.env.disk import MemoryDisk
+from tools.sim.env.disk import MemoryDisk
 
 Content = tuple[list[Entry], int, str | None]
 

@@ -6,9 +6,9 @@ from coord.core.ids import NodeName
 from coord.engine.interface import RaftRole, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.sim.env.disk import MemoryDisk
-from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
+from tools.sim.env.disk import MemoryDisk
+from tools.sim.env.rng import SimRandomSource
 
 
 class SingleEngine:

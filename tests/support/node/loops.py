@@ -18,10 +18,10 @@ from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.request_series import RequestSeries
 from coord.server.serve import start_server
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemRandomSource
 from tests.support.waiting import until
+from tools.sim.env.disk import MemoryDisk
 
 NAMES = ("n1", "n2", "n3")
 

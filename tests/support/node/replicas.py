@@ -14,12 +14,12 @@ from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.leader import LeaderPhase
 from coord.node.replica import Effects, Replica
-from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.support.clocks import SharedClock
 from tests.support.randomness import LcgRandom
+from tools.sim.env.disk import MemoryDisk
 
 PAYMENTS = GroupName("payments")
 

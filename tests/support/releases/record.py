@@ -32,7 +32,6 @@ from tests.support.releases.replay import replay_state
 from tools.reference.public_api import MODULES
 
 ROOT = Path(coord.__file__).parent.parent
-EXCLUDED = {"sim", "__pycache__"}
 SETTINGS = """
 [timing]
 lease_default = "1s"
@@ -80,10 +79,10 @@ def describe_protos() -> bytes:
 
 
 def pack_package() -> bytes:
-    """The package without the simulator. Equal sources give equal bytes."""
+    """The package's source. Equal sources give equal bytes."""
 
     def normalize(info: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        if info.name.split("/")[-1] in EXCLUDED:
+        if info.name.split("/")[-1] == "__pycache__":
             return None
         info.mtime = info.uid = info.gid = 0
         info.uname = info.gname = ""

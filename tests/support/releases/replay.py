@@ -7,9 +7,9 @@ from coord.core.ids import LogIndex
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
 from coord.engine.stored_log import COMMAND
-from coord.sim.env.disk import MemoryDisk
 from coord.wire.commands import decode_command
 from coord.wire.states import decode_state, encode_state
+from tools.sim.env.disk import MemoryDisk
 
 
 def replay_state(folder: Path) -> bytes:

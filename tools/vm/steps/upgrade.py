@@ -79,8 +79,7 @@ async def require_code(testbed: Testbed, release: Path) -> None:
 def _changed_module(old: Path, new: Path) -> str:
     """A file that both releases have, with different contents."""
     modules = sorted(str(path.relative_to(old)) for path in old.glob("coord/**/*.py"))
-    packaged = [name for name in modules if not name.startswith("coord/sim/")]
-    _, changed, _ = filecmp.cmpfiles(old, new, packaged, shallow=False)
+    _, changed, _ = filecmp.cmpfiles(old, new, modules, shallow=False)
     require(bool(changed), "no module has changed since the previous release")
     return changed[0]
 

@@ -1,0 +1,402 @@
+"""A member: the real SDK in a simulated process that can crash, freeze and be partitioned."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Protocol
+
+from coord.api.v1.types_pb2 import Diagnostics
+from coord.client.aio import Member
+from coord.client.locks.opening import request_lock
+from coord.client.locks.tracker import LockTracker
+from coord.client.records import Grant, Health
+from coord.client.runtime.timers import POLL_MS
+from coord.client.session import Authority, LeaseTracker
+from coord.client.transport.directory import NodeDirectory
+from coord.core.ids import GroupName, MemberId, SessionId
+from coord.core.pauses import READ_EVERY_NS
+from coord.core.planning.ranking import Report
+from coord.errors import CoordError
+from tools.sim.cluster.links import SimLinks
+from tools.sim.cluster.lock_blocks import LongBlock
+from tools.sim.cluster.node import SimNode
+from tools.sim.cluster.streams import SimNodes
+from tools.sim.cluster.witness import SimReporter, resume_witness
+from tools.sim.env.clock import MS, MachineClock, World
+from tools.sim.env.kernel import Killed, SimKernel, current
+from tools.sim.env.network import Network
+from tools.sim.env.rng import SimRandomSource
+
+OPEN_RETRY_S = 0.45
+OPEN_TIMEOUT_MS = 30_000
+DEMOTE_LATE_MS = 3
+"""Timers are rounded to milliseconds."""
+SLOW_START_SHARE = 0.1
+"""In this share of promotions, `on_promote` takes up to a lease."""
+ZONES = ("east", "west")
+HEALTH: tuple[Health, ...] = ("healthy", "degraded", "failed")
+
+
+class MemberWatcher(Protocol):
+    """Receives every change of a member's authority, and every write."""
+
+    def fail(self, violation: str) -> None: ...
+
+    def authority_changed(self, member: "SimMember") -> None: ...
+
+    def promoted(self, member: "SimMember", slot: int, term: int) -> None: ...
+
+    def wrote(self, member: "SimMember", slot: int, term: int) -> None: ...
+
+    def promise_made(self, member: "SimMember", incarnation: str, duration_ms: int) -> None: ...
+
+    def acked(self, session: SessionId, sequence: int) -> None: ...
+
+
+class SimMember:
+    """One service that uses `coord.Member`, across all its restarts."""
+
+    under_agent = False
+
+    def __init__(
+        self,
+        name: str,
+        group: GroupName,
+        world: World,
+        network: Network,
+        clock: MachineClock,
+        rng: SimRandomSource,
+        nodes: Sequence[SimNode],
+        watcher: MemberWatcher,
+        time_scale: float,
+        host: str,
+        ports: dict[str, SimLinks],
+    ) -> None:
+        """`host`: the machine's name. `ports`: all members' open ports, by address."""
+        self.name = name
+        self.host = host
+        self.group = group
+        self.clock = clock
+        self.world = world
+        self.network = network
+        self.ports = ports
+        self.rng = rng
+        self.watcher = watcher
+        self.time_scale = time_scale
+        self.alive = False
+        self.retired = False  # It is never started again.
+        self.frozen = False
+        self.left = False
+        """It was asked to leave its group."""
+        self.stop_ms = 1.0
+        """How long its work takes to stop."""
+        self._start_rng = rng.child("start")
+        self.keeps_token = rng.happens(0.7)
+        """Has a state file with its last session's resume token."""
+        self.priority = rng.weighted([0, 1], [2, 1])
+        self.zone = rng.child("zone").one_of(ZONES)
+        self.region = ""
+        self.capacity = 0
+        self.nofailover = False
+        self.takes_locks = False
+        """Each of its sessions is one use of a lock."""
+        self.creates_lock, self.min_hold_ms = False, 0
+        self.long_blocks = False
+        self.after_running: Callable[[], None] = lambda: None
+        self._block: LongBlock | None = None
+        self.keeps_lock = False
+        """Its next use waits, and does not end."""
+        self.knows_failsafe = True
+        """False for a release from before failsafe mode."""
+        self.witnessed = False
+        """An agent on its host reports the end of its process."""
+        self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
+        self.kernel = SimKernel(
+            host, world, clock, lambda error: watcher.fail(f"{self.key}: {error}")
+        )
+        self.tracker = LeaseTracker()
+        self.misrouted: dict[str, SimNode] = {}
+        """The endpoints at which a node of another cluster answers."""
+        self._nodes = nodes
+        self._report = Report()
+        self._pending_writes: dict[int, int] = {}
+        """Writes that passed the lease check but were unsent when the process froze: slot -> term.
+        """
+        self._generation = 0
+        self._last_authority: Authority | None = None
+        self._thawed_us = 0
+        self._unchecked_until_us = 0
+        self._member: Member | None = None
+        self._stop = asyncio.Event()
+        self._loop = self._agent = self.kernel.fork()
+        self._loop.kill()
+
+    @property
+    def key(self) -> str:
+        return f"{self.group}/{self.name}"
+
+    @property
+    def report(self) -> Report:
+        """Health and progress, sent with its heartbeats."""
+        return self._report
+
+    @report.setter
+    def report(self, report: Report) -> None:
+        self._report = report
+        self._loop.call_soon(self._send_report)
+
+    # ---- the process ----
+
+    def start(self) -> None:
+        if not (self.alive or self.retired):
+            self.kernel.thaw()
+            if self.witnessed and not self._agent.alive:
+                self._start_witness()
+            self.alive, self.frozen, self.left = True, False, False
+            self._start_process()
+
+    def crash(self) -> None:
+        self.end_processes()
+
+    def end_processes(self) -> None:
+        """The host keeps running."""
+        self.alive = self.frozen = False
+        self._loop.kill()
+        self._forget_process()
+
+    def kill_agent(self) -> None:
+        """Replaces the agent that is its witness."""
+        self._agent.kill()
+        self._start_witness()
+
+    def freeze(self, *, machine: bool) -> None:
+        if self.alive and not self.frozen:
+            self.frozen = True
+            self._loop.freeze()
+            self._pending_writes = self.primary_terms()
+            if machine:
+                self.clock.suspend()
+
+    def thaw(self) -> None:
+        if self.clock.paused:
+            self.world.at(self.clock.paused_until_us + 1, self.thaw)
+            return
+        if self.clock.suspended:
+            self._resumed()
+        self.kernel.thaw()
+        if self.frozen:
+            self.frozen = False
+            self._thawed_us = self.world.now_us
+            for slot, term in self._pending_writes.items():
+                self.watcher.wrote(self, slot, term)
+
+    def pause(self, span_us: int) -> None:
+        """The hypervisor stops the machine with all its clocks. Nothing ends that early."""
+
+        def resume() -> None:
+            self._resumed()
+            self.clock.end_pause()
+            for process in list(self.kernel.processes.values()):
+                if not process.frozen:
+                    process.thaw()
+
+        self.clock.pause(span_us)
+        self.world.after(span_us, resume)
+
+    def _resumed(self) -> None:
+        if self.clock.paused:  # `is_primary` may use a reading of the host clock from before.
+            self.skip_checks(READ_EVERY_NS / 1000 * self.time_scale)
+
+    def skip_checks(self, span_us: float) -> None:
+        """Only fencing by term covers this time."""
+        until_us = self.world.now_us + self.clock.true_span_us(span_us) + MS
+        self._unchecked_until_us = max(self._unchecked_until_us, until_us)
+        self.world.at(self._unchecked_until_us, self._check_again)
+
+    def _check_again(self) -> None:
+        self.watcher.authority_changed(self)
+
+    def leave(self) -> None:
+        if self.alive and not self.frozen:
+            self.left = True
+            self._loop.call_soon(self._stop.set)
+
+    def _start_witness(self) -> None:
+        async def main() -> None:
+            self.kernel.witness = current(), resume_witness(self.rng, self.reporter)
+
+        self._agent = self.kernel.fork()
+        self._agent.spawn(main())
+
+    def _start_process(self) -> None:
+        self._generation += 1
+        self._stop = asyncio.Event()
+        self._loop = self.kernel.fork()
+        self._loop.on_idle = self._check_authority
+        self._loop.spawn(self._main())
+
+    def _forget_process(self) -> None:
+        self._member = self._block = None
+        self.tracker = LeaseTracker()  # Its lease state is lost with the process.
+
+    # ---- authority ----
+
+    def primary_terms(self) -> dict[int, int]:
+        """Slot -> term for the slots of which it considers itself primary at this instant."""
+        if self.clock.paused or self.world.now_us < self._unchecked_until_us:
+            return {}
+        authority = self.tracker.authority
+        return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
+
+    def kept_terms(self) -> dict[int, int]:
+        """As `primary_terms`, for a lock's block, which may have lost its first term."""
+        if not self._block or self.clock.paused or self.world.now_us < self._unchecked_until_us:
+            return {}
+        return self._block.kept_terms(self.clock.member_ms())
+
+    def work(self) -> object:
+        """What it runs as primary, also while checks are skipped. False if it runs nothing."""
+        authority = self.tracker.authority
+        return self.clock.member_ms() < authority.until_ms and dict(authority.terms)
+
+    def lease_end_us(self) -> int:
+        """The true time at which its lease ends unless it is renewed."""
+        return self.clock.true_us_at_member_ms(self.tracker.authority.until_ms)
+
+    def heartbeat_lease_end_us(self) -> int:
+        """As `lease_end_us`, without promises."""
+        if not self.tracker.failsafe.extended_ms:
+            return self.lease_end_us()
+        return self.clock.true_us_at_member_ms(self.tracker._deadline or 0)
+
+    def extended_until_us(self) -> int:
+        """The true time at which its term ends, if promises have moved that. Otherwise 0."""
+        authority = self.tracker.authority
+        floor_ms = max(self.tracker._deadline or 0, self.clock.member_ms())
+        if authority.terms and authority.until_ms > floor_ms:
+            until_us = self.clock.true_us_at_member_ms(authority.until_ms)
+            return until_us if until_us > self.world.now_us else 0  # After an unnoticed pause.
+        return 0
+
+    def promised(self, incarnation: str, duration_ms: int) -> None:
+        self.watcher.promise_made(self, incarnation, duration_ms)
+
+    def check_ack(self, session: SessionId, sequence: int) -> None:
+        self.watcher.acked(session, sequence)
+
+    def _check_authority(self) -> None:
+        self.after_running()
+        if self.tracker.authority is not self._last_authority:
+            self._last_authority = self.tracker.authority
+            self.watcher.authority_changed(self)
+
+    # ---- the service ----
+
+    def member(self, group: str, member: str, **options: Any) -> Member:
+        """As `SharedConnection.member`, on the simulated network."""
+        self._member, self.tracker = self._client(group, member, **options), options["tracker"]
+        self._send_report()
+        return self._member
+
+    def _client(self, group: str, member: str, **options: Any) -> Member:
+        options |= {
+            "witness": "simulated",
+            "end_stuck_callbacks": False,  # That would end the simulator's own process.
+            "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
+        }
+        directory = NodeDirectory([node.name for node in self._nodes])
+        client = Member(
+            group,
+            member,
+            endpoints=["simulated:1"],
+            discover=directory,
+            clock=self.clock,
+            rng=self.rng,
+            **options,
+        )
+        client.pool_factory = lambda: SimNodes(self, self._nodes, directory)
+        description = f"{self.host} life {self._generation}"
+        client._describe_process = lambda: description  # type: ignore[method-assign]
+        return client
+
+    def _send_report(self) -> None:
+        if self._member is not None:
+            report = self._report
+            progress = report.progress if report.progress >= 0 else None
+            if report.diagnostics or self._member._diagnostics:
+                self._member._set_diagnostics(Diagnostics.FromString(report.diagnostics or b""))
+            self._member.report(HEALTH[report.health], report.detail, progress)
+
+    async def _main(self) -> None:
+        while not self._stop.is_set():
+            try:
+                member = self.member(
+                    self.group,
+                    self.name,
+                    zone=self.zone,
+                    region=self.region,
+                    priority=self.priority,
+                    capacity=self.capacity,
+                    nofailover=self.nofailover,
+                    on_promote=self._promoted,
+                    on_demote=self._demoted,
+                    state_file="simulated" if self.keeps_token else None,
+                    tracker=LockTracker() if self.takes_locks else LeaseTracker(),
+                )
+                if self.takes_locks:
+                    await self._use_lock(member)
+                else:
+                    async with member:
+                        await self._stop.wait()
+            except CoordError:
+                await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
+
+    async def _use_lock(self, member: Member) -> None:
+        """Leaves after a random time, whether it holds the lock by then or still waits."""
+        final = self.keeps_lock
+        waits = final or self.rng.happens(0.6)
+        min_hold_ms = self.min_hold_ms and self.rng.one_of([0, self.min_hold_ms])
+        request_lock(member, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms)
+        async with member:
+            member._require_runner().on_slow_close = lambda: None
+            if self.long_blocks and not final and self.rng.happens(0.5):
+                self._block = LongBlock(self._further_member, self._nodes)
+                leases = self.rng.between(1, 6)
+                await self._block.run(member, leases, lambda: self.left or self.keeps_lock)
+                return
+            with suppress(TimeoutError):
+                async with asyncio.timeout(
+                    None if final else self.rng.fraction() * self.time_scale
+                ):
+                    await self._stop.wait()
+
+    def _further_member(self) -> Member:
+        name = f"{self.name}-{self.rng.token(4).hex()}"
+        member = self._client(self.group, name, capacity=1, tracker=LockTracker())
+        member._witness = ""
+        return member
+
+    def _promoted(self, grant: Grant) -> "asyncio.Future[None] | None":
+        self.watcher.promoted(self, grant.slot, grant.term)
+        if not self._start_rng.happens(SLOW_START_SHARE):
+            return None
+        return self._after(self._start_rng.between(0, 1) * self.tracker.lease_ms)
+
+    def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
+        if not current().alive:
+            raise Killed
+        late_ms = self.clock.member_ms() - self.tracker.authority.until_ms
+        # Timers follow a jump of the clock at their next poll.
+        jumped_us = max(self._thawed_us, self.clock.jumped_us)
+        poll_us = self.clock.true_span_us((2 * POLL_MS * self.time_scale + DEMOTE_LATE_MS) * MS)
+        excused_us = max(jumped_us, self.clock.slewed_us + self.tracker.lease_ms * MS) + poll_us
+        if late_ms > DEMOTE_LATE_MS and self.world.now_us > excused_us:
+            self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
+        return self._after(self.stop_ms * self.rng.between(0.5, 1.5))
+
+    def _after(self, delay_ms: float) -> "asyncio.Future[None]":
+        over: asyncio.Future[None] = self._loop.create_future()
+        self._loop.call_later(
+            delay_ms / 1000, lambda: None if over.done() else over.set_result(None)
+        )
+        return over
