@@ -5,7 +5,7 @@ import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.LongPredicate;
+import java.util.function.LongConsumer;
 import java.util.regex.Pattern;
 
 /** java Service.java PORT: does jobs between coord-agent's calls of /promote and /demote. */
@@ -14,24 +14,19 @@ public class Service {
 
     static CompletableFuture<Void> work; // Null on a standby.
     static volatile boolean stopping;
-    static long refusedTerm; // No work starts under this term or a lower one.
 
-    static synchronized boolean promote(long term) {
-        if (term <= refusedTerm) return false;
+    static synchronized void promote(long term) {
         if (work != null) demote(term);
         stopping = false;
         work = CompletableFuture.runAsync(() -> {
             while (!stopping) job(term);
         }).exceptionally(Service::crash);
-        return true;
     }
 
-    static synchronized boolean demote(long term) {
+    static synchronized void demote(long term) {
         stopping = true;
         if (work != null) work.join(); // The answer lets the next primary start.
-        else refusedTerm = Math.max(refusedTerm, term); // This call may have overtaken /promote.
         work = null;
-        return true;
     }
 
     static void job(long term) {
@@ -46,9 +41,11 @@ public class Service {
         return null;
     }
 
-    static void hook(HttpExchange call, LongPredicate change) throws IOException {
+    static void hook(HttpExchange call, LongConsumer change) throws IOException {
         var term = TERM.matcher(new String(call.getRequestBody().readAllBytes(), StandardCharsets.UTF_8));
-        answer(call, !term.find() ? 400 : change.test(Long.parseLong(term.group(1))) ? 200 : 409);
+        boolean found = term.find();
+        if (found) change.accept(Long.parseLong(term.group(1)));
+        answer(call, found ? 200 : 400);
     }
 
     static void answer(HttpExchange call, int status) throws IOException {

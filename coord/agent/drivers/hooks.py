@@ -34,9 +34,13 @@ class HookDriver:
             change: hook for change in RoleChange if (hook := getattr(hooks, change.value))
         }
         self.role_changes = frozenset(self._hooks)
+        self._unanswered_promotions = 0
+        """Requests to the URL of on_promote since the program's start that are pending or were
+        abandoned. Unlike a command, a request cannot be killed: a stalled server may handle it
+        after that of on_demote, and would then work without a kill deadline."""
 
     async def prepare(self, context: RoleContext) -> None:
-        pass
+        self._unanswered_promotions = 0
 
     def resume(self, context: RoleContext) -> None:
         pass
@@ -48,7 +52,11 @@ class HookDriver:
         hook, timeout_ms = self._hooks[change], effective_ms(self._timeout_ms)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                if "://" in hook[0]:
+                if "://" in hook[0] and change == RoleChange.PROMOTE:
+                    self._unanswered_promotions += 1
+                    failure = await _post(hook[0], context)
+                    self._unanswered_promotions -= 1
+                elif "://" in hook[0]:
                     failure = await _post(hook[0], context)
                 else:
                     result = await self._processes.call(
@@ -59,6 +67,8 @@ class HookDriver:
             failure = f"did not finish within {timeout_ms} ms and was killed"
         if failure:
             raise Unavailable(f"{name_of(hook)}: {failure}")
+        if change == RoleChange.DEMOTE and self._unanswered_promotions:
+            raise Unavailable("the program has not answered on_promote, and may still act on it")
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         hook = self._hooks.get(RoleChange.DEMOTE, ())

@@ -1,11 +1,12 @@
 """The hook driver: commands and URLs."""
 
+import asyncio
 import json
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
-from aiohttp import web
+from aiohttp import test_utils, web
 from click.testing import CliRunner
 
 from coord.agent.actions import RoleChange
@@ -47,6 +48,31 @@ async def test_a_url_hook_receives_json_and_fails_on_an_error_status(
         await runner.cleanup()
     assert received[0]["COORD_TERM"] == "7"
     assert driver.role_changes == {RoleChange.PROMOTE}
+
+
+async def test_a_demotion_counts_only_if_the_program_has_answered_its_promotion():
+    arrived, proceed = asyncio.Event(), asyncio.Event()
+
+    async def hook(request):
+        if request.path == "/promote":
+            arrived.set()
+            await proceed.wait()
+        return web.Response()
+
+    async with test_utils.RawTestServer(hook) as server:
+        promote, demote = ((str(server.make_url(path)),) for path in ("/promote", "/demote"))
+        driver = HookDriver(Program(), Hooks(on_promote=promote, on_demote=demote), None)
+        promotion = asyncio.create_task(driver.change_role(RoleChange.PROMOTE, CONTEXT))
+        await arrived.wait()
+        promotion.cancel()
+        await asyncio.wait([promotion])
+        proceed.set()
+        with pytest.raises(Unavailable, match="may still act on it"):
+            await driver.change_role(RoleChange.DEMOTE, CONTEXT)
+
+        await driver.prepare(CONTEXT)  # The supervisor has stopped that process.
+        for change in (RoleChange.DEMOTE, RoleChange.PROMOTE, RoleChange.DEMOTE):
+            await driver.change_role(change, CONTEXT)
 
 
 def test_a_url_hook_cannot_be_the_cleanup_command() -> None:
