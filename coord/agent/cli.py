@@ -14,12 +14,12 @@ import click
 from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
+from coord.agent.config.missing_files import MissingFile, check_tls_files
 from coord.agent.drivers.flags import Flag
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import DISCARD
 from coord.agent.settings import Identity
-from coord.agent.startup import MissingFile, check_tls_files
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
@@ -194,7 +194,7 @@ def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
     Lists every error in the file, and everything that would keep the agent from managing a
     database. It also starts the database's server once, on a scratch directory. Changes nothing.
     """
-    from coord.agent.registry import run_preflight
+    from coord.agent.driver_registry import run_preflight
     from coord.system import SystemClock
     from coord.tls.expiry import file_warnings
 

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
-from coord.agent.actions import Action, Grant, SetKillDeadline, Start, Stop
 from coord.agent.drivers.base import RoleContext
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
 from coord.agent.process.own_guardian import OwnGuardian
-from coord.agent.supervisor import Rules, Supervisor
+from coord.agent.supervisor.actions import Action, Grant, SetKillDeadline, Start, Stop
+from coord.agent.supervisor.machine import Rules, Supervisor
 from coord.client import aio, records
 from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING
 from coord.agent import known_nodes
 from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
+from coord.agent.config.missing_files import missing_file_error
 from coord.agent.control_socket import ControlSocket
-from coord.agent.member import ManagedMember
+from coord.agent.driver_registry import create_driver, driver_class
+from coord.agent.member.managed import ManagedMember
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
-from coord.agent.registry import create_driver, driver_class
 from coord.agent.router import ManagedRouter
 from coord.agent.settings import CheckKind
-from coord.agent.startup import missing_file_error
 from coord.agent.witness import registry
 from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from coord.agent.supervisor import Rules, Supervisor
+from coord.agent.supervisor.machine import Rules, Supervisor
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.session import LeaseTracker, SendHeartbeat
 from tests.support.client.failsafe import OWN, TERM, VIEW, B

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.failsafe import check_ports
 from coord.agent.config.member import MemberConfig, read_connection, read_member
+from coord.agent.config.missing_files import missing_file_error
 from coord.agent.config.router import read_routers
 from coord.agent.config.service import find_service_state
-from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
 from coord.errors import InvalidArgument

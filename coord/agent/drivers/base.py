@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
-from coord.agent.actions import RoleChange
 from coord.agent.drivers.examination import Examination
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.leaving import LeavingStandby
 from coord.agent.drivers.ports import why_cannot_listen
 from coord.agent.drivers.settings import Database
 from coord.agent.failsafe import FailsafeState
+from coord.agent.supervisor.actions import RoleChange
 from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning

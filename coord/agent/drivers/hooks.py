@@ -4,12 +4,12 @@ import asyncio
 import json
 import re
 
-from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.findings import Finding, warning
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of, without_url
 from coord.agent.settings import Hooks, Program, Run
+from coord.agent.supervisor.actions import RoleChange
 from coord.errors import Unavailable
 from coord.system.timeouts import effective_ms
 from coord.tls.openssl import https_context

@@ -7,7 +7,7 @@ from typing import Final
 from aiohttp import web
 
 from coord.agent.http.routes import document, passes
-from coord.agent.member import ManagedMember
+from coord.agent.member.managed import ManagedMember
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.scheduler import LoopShare

@@ -51,7 +51,7 @@ class Handoff:
     """The state that the previous agent stored in the guardian."""
 
     state: dict[str, Any]
-    """See `handoff.AgentHandoff`."""
+    """See `member.handoff.AgentHandoff`."""
     until_ms: MemberMs
     """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
     main: GuardedProcess | None

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from coord.agent.actions import Apply, Grant
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of
 from coord.agent.settings import VirtualIp
-from coord.agent.supervisor import Supervisor
+from coord.agent.supervisor.actions import Apply, Grant
+from coord.agent.supervisor.machine import Supervisor
 from coord.agent.virtual_ip import interface as host
 from coord.agent.virtual_ip.announce import announce
 from coord.agent.virtual_ip.interface import Interface

@@ -9,12 +9,12 @@ import pytest
 from aiohttp import test_utils, web
 from click.testing import CliRunner
 
-from coord.agent.actions import RoleChange
 from coord.agent.cli import agent
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import Hooks, Program
+from coord.agent.supervisor.actions import RoleChange
 from coord.errors import Unavailable
 
 CONTEXT = RoleContext(group="payments", member="a", role="primary", term=7)

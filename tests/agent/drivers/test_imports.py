@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 LATE_IMPORTS = """
 import asyncio, sys
-from coord.agent.registry import create_driver
+from coord.agent.driver_registry import create_driver
 from coord.agent.runtime import load_modules
 from coord.agent.config.load import load
 

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.member import ManagedMember
+from coord.agent.member.managed import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Hooks, Identity, Program, Run, StopMode

@@ -13,8 +13,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from coord.agent import handoff, membership, polling, program, tasks
-from coord.agent import member as agent
+from coord.agent.member import handoff, managed, polling, program, tasks
+from coord.agent.member import session as agent_session
 from coord.agent.process import deadline, guardian_client, jobs, procfs
 from coord.agent.witness import monitor, registry
 from coord.client import aio
@@ -50,7 +50,7 @@ INTERVALS = (
     (pool, "SURVEY_PAUSE_MS"),
     (survey, "STRAGGLERS_S"),
     (hedging, "SPARE_IDLE_MS"),
-    (membership, "JOIN_RETRY_S"),
+    (agent_session, "JOIN_RETRY_S"),
     (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
     (timers, "POLL_MS"),
@@ -159,8 +159,8 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
             failsafe_runner,
             sequencer,
             calls,
-            agent,
-            membership,
+            managed,
+            agent_session,
             polling,
             program,
             tasks,

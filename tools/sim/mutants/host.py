@@ -4,13 +4,13 @@ import logging
 from dataclasses import replace
 from typing import Any
 
-from coord.agent.actions import Stopped
-from coord.agent.member import ManagedMember
+from coord.agent.member.managed import ManagedMember
 from coord.agent.process import procfs
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
-from coord.agent.supervisor import Supervisor
+from coord.agent.supervisor.actions import Stopped
+from coord.agent.supervisor.machine import Supervisor
 from coord.agent.witness import registry
 from coord.client.member import joining, runner
 from coord.client.member.runner import SessionRunner

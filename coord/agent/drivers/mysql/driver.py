@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from coord.agent.actions import RoleChange
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
 from coord.agent.drivers.bootstrap import HAS_DATA
 from coord.agent.drivers.data_directory import MYSQL, DataDirectoryLock
@@ -39,6 +38,7 @@ from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
+from coord.agent.supervisor.actions import RoleChange
 from coord.core.replication import Replication, ReplicationState
 from coord.core.warnings import StatusWarning
 from coord.errors import CoordError, OutcomeUnknown, Unavailable

@@ -18,7 +18,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, assert_never
 
-from coord.agent.actions import RoleChange
 from coord.agent.drivers import continuity
 from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext, retried
 from coord.agent.drivers.bootstrap import Bootstrap
@@ -56,6 +55,7 @@ from coord.agent.drivers.volumes import Volumes
 from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Identity
+from coord.agent.supervisor.actions import RoleChange
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
 from coord.errors import CoordError, StorageError

@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from coord.agent.actions import Apply
 from coord.agent.drivers.leaving import LeavingStandby
-from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.supervisor.actions import Apply
+from coord.agent.supervisor.machine import Phase, Supervisor
 from coord.client.session import LeaseTracker
 from coord.core.replication import shorten
 from coord.core.restarts import RestartNotice, RestartStatus
@@ -22,7 +22,7 @@ POLL_S: Final = 0.1
 """During a step, for the changes that cause no event."""
 
 
-class RestartFollower:
+class RollingRestart:
     def __init__(
         self,
         member: str,
@@ -34,11 +34,11 @@ class RestartFollower:
         clock: Clock,
         connected: Callable[[], bool],
         send_heartbeat: Callable[[], None],
-        plan_restart: Callable[[Callable[[], None], Callable[[], bool]], None],
+        withdraw: Callable[[Callable[[], None], Callable[[], bool]], None],
     ) -> None:
         """`inherited` is the previous agent's `to_json`. `leaving` is that of a database.
-        `plan_restart` is `PlannedRestart.request`."""
-        self._plan_restart = plan_restart
+        `withdraw` is `StandbyWithdrawal.request`."""
+        self._withdraw = withdraw
         self._member = member
         self._leaving = leaving
         self._supervisor = supervisor
@@ -87,7 +87,7 @@ class RestartFollower:
         self.observe()
         supervisor.stop_with_grant = own is not None and own.due and not self._stopped
         if self._is_due():
-            self._plan_restart(self._restart, self._is_due)
+            self._withdraw(self._restart, self._is_due)
         if self._notice != old:
             self._apply([])  # Saves and reports.
 

@@ -11,7 +11,7 @@ import coord
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.member import ManagedMember
+from coord.agent.member.managed import ManagedMember
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program

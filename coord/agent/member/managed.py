@@ -1,6 +1,6 @@
 """One supervised member: connects its supervisor to the parts that do the I/O.
 
-`membership` joins the group, `program` runs the program, `polling` reports on it, and `handoff`
+`session` joins the group, `program` runs the program, `polling` reports on it, and `handoff`
 saves the state for the next agent. They pass events to the supervisor and give the resulting
 actions to `ManagedMember._apply`, the only place that executes them.
 """
@@ -10,7 +10,21 @@ import logging
 from dataclasses import replace
 from typing import assert_never
 
-from coord.agent.actions import (
+from coord.agent.config.member import MemberConfig
+from coord.agent.drivers.base import DatabaseDriver, Driver
+from coord.agent.failsafe import FailsafeState
+from coord.agent.health.condition import MemberCondition
+from coord.agent.member.diagnostics import DiagnosticsCollector
+from coord.agent.member.handoff import AgentHandoff, HandoffWriter
+from coord.agent.member.pending_settings import PendingSettings, fixed_settings
+from coord.agent.member.polling import DriverPoller
+from coord.agent.member.program import ProgramRunner
+from coord.agent.member.rolling_restart import RollingRestart
+from coord.agent.member.session import FATAL_JOIN_ERRORS, GroupSession
+from coord.agent.member.standby_withdrawal import StandbyWithdrawal
+from coord.agent.process.guardian_client import GuardianClient, Handoff
+from coord.agent.settings import About, Run
+from coord.agent.supervisor.actions import (
     Action,
     ChangeRole,
     Interrupt,
@@ -23,21 +37,7 @@ from coord.agent.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.config.member import MemberConfig
-from coord.agent.diagnostics import DiagnosticsCollector
-from coord.agent.drivers.base import DatabaseDriver, Driver
-from coord.agent.failsafe import FailsafeState
-from coord.agent.handoff import AgentHandoff, HandoffWriter
-from coord.agent.health.condition import MemberCondition
-from coord.agent.membership import FATAL_JOIN_ERRORS, GroupMembership
-from coord.agent.pending_settings import PendingSettings, fixed_settings
-from coord.agent.planned_restart import PlannedRestart
-from coord.agent.polling import DriverPoller
-from coord.agent.process.guardian_client import GuardianClient, Handoff
-from coord.agent.program import ProgramRunner
-from coord.agent.restarts import RestartFollower
-from coord.agent.settings import About, Run
-from coord.agent.supervisor import ADDRESS_CHECK, CheckRule, Phase, Rules, Supervisor
+from coord.agent.supervisor.machine import ADDRESS_CHECK, CheckRule, Phase, Rules, Supervisor
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
@@ -91,16 +91,16 @@ class ManagedMember:
         self._failsafe = FailsafeState(clock)
         if self._database is not None:
             self._database.use_failsafe(self._failsafe)
-        self._restarts = RestartFollower(
+        self._rolling_restart = RollingRestart(
             settings.member.id,
             inherited.restart if inherited else None,
             self._database.leaving if self._database else None,
             supervisor=supervisor,
             apply=self._apply,
             clock=clock,
-            connected=lambda: self._membership.connected(),
-            send_heartbeat=lambda: self._membership.member.send_heartbeat(),
-            plan_restart=lambda restart, wanted: self._planned.request(restart, wanted),
+            connected=lambda: self._session.connected(),
+            send_heartbeat=lambda: self._session.member.send_heartbeat(),
+            withdraw=lambda restart, wanted: self._withdrawal.request(restart, wanted),
         )
         self._writer = HandoffWriter(
             processes,
@@ -110,9 +110,9 @@ class ManagedMember:
             failsafe=self._failsafe,
             addresses=plan,
             replication=lambda: self._poller.replication(),
-            restart=self._restarts.to_json,
+            restart=self._rolling_restart.to_json,
         )
-        self._membership = GroupMembership(
+        self._session = GroupSession(
             settings,
             connection,
             processes,
@@ -133,7 +133,7 @@ class ManagedMember:
             supervisor=supervisor,
             apply=self._apply,
             clock=clock,
-            environment=lambda demoting: self._membership.role_context(
+            environment=lambda demoting: self._session.role_context(
                 supervisor.active_grant, demoting=demoting
             ).environment(),
         )
@@ -144,11 +144,13 @@ class ManagedMember:
             supervisor=supervisor,
             apply=self._apply,
             clock=clock,
-            membership=self._membership,
+            session=self._session,
             pending=self._pending,
             addresses=self._addresses,
         )
-        self._planned: PlannedRestart = PlannedRestart(supervisor, self._membership, self._program)
+        self._withdrawal: StandbyWithdrawal = StandbyWithdrawal(
+            supervisor, self._session, self._program
+        )
         self._diagnostics = DiagnosticsCollector(
             self._database, self._pending, supervisor, self._program
         )
@@ -158,7 +160,7 @@ class ManagedMember:
             supervisor=supervisor,
             apply=self._apply,
             clock=clock,
-            membership=self._membership,
+            session=self._session,
             program=self._program,
             diagnostics=self._diagnostics,
         )
@@ -173,7 +175,7 @@ class ManagedMember:
         self._resume()
         if self._database is not None:
             self._database.on_restart = self._restart
-            self._database.on_change = self._membership.report_serving
+            self._database.on_change = self._session.report_serving
         self._poller.start()
         self._addresses.start()
         try:
@@ -181,8 +183,8 @@ class ManagedMember:
                 await self._serve(stop)
         finally:
             self._poller.close()
-            self._restarts.close()
-            self._planned.close()
+            self._rolling_restart.close()
+            self._withdrawal.close()
             self._addresses.close()
             self._program.close()
             if self._timer is not None:
@@ -190,8 +192,8 @@ class ManagedMember:
 
     def condition(self) -> MemberCondition:
         """Reads the lease clock directly, so the result does not depend on a timer having fired."""
-        supervisor, member = self._supervisor, self._membership.member
-        active, primary = supervisor.active_grant, self._membership.primary()
+        supervisor, member = self._supervisor, self._session.member
+        active, primary = supervisor.active_grant, self._session.primary()
         leader = active is not None and member.term(active.slot) == active.term
         problem = supervisor.problem or supervisor.tolerated or self._driver.problem
         works = leader and supervisor.serves(self._now()) and not problem
@@ -201,10 +203,10 @@ class ManagedMember:
             commits_wait=works and self._not_serving().startswith(COMMITS_WAIT),
             standby=active is None,
             running=supervisor.phase == Phase.READY and not supervisor.tolerated,
-            connected=self._membership.connected(),
-            has_primary=primary is not None and not self._restarts.moving,
+            connected=self._session.connected(),
+            has_primary=primary is not None and not self._rolling_restart.moving,
             problem=problem,
-            withdrawn=self._restarts.withdrawn,
+            withdrawn=self._rolling_restart.withdrawn,
             replication=self._poller.replication(),
             quorum_commit=self._database is not None and self._database.quorum_commit,
         )
@@ -215,7 +217,7 @@ class ManagedMember:
         active = supervisor.active_grant
         condition = self.condition()
         unfit = condition.unfit if supervisor.role == "standby" else ""
-        problem = self._membership.join_error or condition.problem
+        problem = self._session.join_error or condition.problem
         trouble = problem or self._program.waiting or self._not_serving()
         return {
             "group": identity.group,
@@ -227,8 +229,8 @@ class ManagedMember:
             "program": supervisor.phase.value,
             "pid": self._program.pid,
             "guardian": self._processes.guardian,
-            "primary": primary.member if (primary := self._membership.primary()) else "",
-            "lease_left_ms": self._membership.member.lease_left_ms(),
+            "primary": primary.member if (primary := self._session.primary()) else "",
+            "lease_left_ms": self._session.member.lease_left_ms(),
             **self._failsafe.status_fields(),
             "serving": condition.serving,
             "trouble": trouble or unfit or supervisor.not_ready,
@@ -265,12 +267,12 @@ class ManagedMember:
         exception is a database, which starts read-only if no coordinator answers.
         """
         may_start = self._database is not None and self._handoff is None
-        member = self._membership.member
+        member = self._session.member
         log.info("joining %s as %s", member.group, member.member)
         if may_start:  # From the first heartbeat on, empty members must see that this one has data.
             await self._poller.read_progress()
         try:
-            joined = await self._membership.join(
+            joined = await self._session.join(
                 stop, may_start=may_start, before_attempt=self._poller.report
             )
         except FATAL_JOIN_ERRORS:
@@ -283,26 +285,26 @@ class ManagedMember:
 
     async def _serve(self, stop: asyncio.Event) -> None:
         try:
-            self._membership.listen()
+            self._session.listen()
             handoff, inherited = self._handoff, self._inherited
             if handoff and handoff.main is not None:
                 self._program.take_over(handoff.main)
             elif handoff is None:
-                await self._membership.await_roles()
+                await self._session.await_roles()
             self._apply(self._supervisor.joined(self._now()))
             if handoff and inherited and handoff.main is None and inherited.program.began:
                 self._apply(self._supervisor.exited(self._now(), handoff.result))
-            self._restarts.follow()
+            self._rolling_restart.follow()
             if self._database is None:
                 self.resumed.set()
             await stop.wait()
-            await self._membership.drain_routers()
+            await self._session.drain_routers()
             log.info("leaving the group: stopping the program")
             # Keep the lease until the program has exited, so that no other member is promoted
             # before then.
             await self._stop_program()
         finally:
-            await self._membership.leave()
+            await self._session.leave()
 
     async def _stop_program(self) -> None:
         self._apply(self._supervisor.leave(self._now()))
@@ -313,7 +315,7 @@ class ManagedMember:
     # ---- the supervisor's actions ----
 
     def _apply(self, actions: list[Action]) -> None:
-        self._restarts.observe()
+        self._rolling_restart.observe()
         # Save first: a successor must know what was started and what was released.
         self._writer.save()
         for action in actions:
@@ -327,11 +329,11 @@ class ManagedMember:
             self._timer = DeadlineTimer(
                 self._clock, wake_at, lambda: self._apply(self._supervisor.tick(self._now()))
             )
-        self._membership.report_serving()
-        self._restarts.report()
+        self._session.report_serving()
+        self._rolling_restart.report()
 
     def _on_update(self) -> None:
-        self._restarts.follow()
+        self._rolling_restart.follow()
         self._poller.refresh_progress()
 
     def _not_serving(self) -> str:
@@ -355,9 +357,9 @@ class ManagedMember:
             case UpdateAddresses():
                 self._addresses.wake()
             case Stopped():
-                self._membership.confirm_stopped()
+                self._session.confirm_stopped()
             case StepDown(slot):
-                self._membership.step_down(slot)
+                self._session.step_down(slot)
             case ReportHealth(healthy, detail):
                 self._poller.set_health(healthy, detail)
             case WriteLog(text, is_error):
@@ -373,12 +375,12 @@ class ManagedMember:
 
         status = self._poller.replication()
         if status and status.state is not ReplicationState.STARTING and not self._driver.problem:
-            self._planned.request(restart)
+            self._withdrawal.request(restart)
         else:  # Its data may be wrong, so no caller should go on reading it.
             restart()
 
     def _share_tracker(self, tracker: LeaseTracker) -> None:
-        self._restarts.use_tracker(tracker)
+        self._rolling_restart.use_tracker(tracker)
         if self._database is not None:
             self._database.lease_tracker = tracker
 

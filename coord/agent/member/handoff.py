@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from coord.agent.failsafe import FailsafeState
-from coord.agent.pending_settings import PendingSettings
+from coord.agent.member.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.supervisor import Supervisor, SupervisorHandoff
+from coord.agent.supervisor.machine import Supervisor, SupervisorHandoff
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.lease.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState
@@ -38,7 +38,7 @@ class AgentHandoff:
     virtual_ip: dict[str, Any] | None = None
     """See `AddressPlan.to_json`."""
     restart: dict[str, Any] | None = None
-    """See `RestartFollower.to_json`. Only during the member's step of a rolling restart."""
+    """See `RollingRestart.to_json`. Only during the member's step of a rolling restart."""
     timeout_factor: float | None = None
     """See `timeouts`. Only if it is not 1. In failsafe mode, no node may be there to repeat it."""
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.agent.actions import (
+from coord.agent.supervisor.actions import (
     ChangeRole,
     Grant,
     Interrupt,
@@ -20,8 +20,8 @@ from coord.agent.actions import (
     Stopped,
     WriteLog,
 )
-from coord.agent.failed_starts import ExitCause
-from coord.agent.supervisor import (
+from coord.agent.supervisor.failed_starts import ExitCause
+from coord.agent.supervisor.machine import (
     ADDRESS_CHECK,
     CheckRule,
     Phase,

@@ -41,7 +41,7 @@ from dataclasses import asdict, dataclass, field
 from enum import Enum
 from typing import Any, Self
 
-from coord.agent.actions import (
+from coord.agent.supervisor.actions import (
     Action,
     ChangeRole,
     Grant,
@@ -56,7 +56,7 @@ from coord.agent.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.failed_starts import ExitCause, FailedStarts, is_failed_start
+from coord.agent.supervisor.failed_starts import ExitCause, FailedStarts, is_failed_start
 from coord.core.pauses import Interruption
 from coord.interfaces import MemberMs
 

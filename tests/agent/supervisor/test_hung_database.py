@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.agent.actions import Grant, ReportHealth, Start, StepDown, Stop
-from coord.agent.supervisor import OFFER_MS, CheckRule, Hang, Rules, Supervisor
+from coord.agent.supervisor.actions import Grant, ReportHealth, Start, StepDown, Stop
+from coord.agent.supervisor.machine import OFFER_MS, CheckRule, Hang, Rules, Supervisor
 
 GRANT = Grant(0, 1)
 REASON = "check 'db' failed 1 times: no answer"

@@ -17,9 +17,9 @@ from urllib.parse import urlsplit
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver
-from coord.agent.failed_starts import ExitCause
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
+from coord.agent.supervisor.failed_starts import ExitCause
 from coord.net.addresses import join_address
 from coord.system.timeouts import scaled
 

@@ -6,10 +6,10 @@ from typing import Final
 
 from coord.agent.drivers.base import DatabaseDriver
 from coord.agent.drivers.examination import Examination
-from coord.agent.pending_settings import PendingSettings
+from coord.agent.member.pending_settings import PendingSettings
+from coord.agent.member.program import ProgramRunner
 from coord.agent.process.guardian_client import GuardedProcess
-from coord.agent.program import ProgramRunner
-from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.supervisor.machine import Phase, Supervisor
 from coord.api.v1 import types_pb2
 from coord.errors import CoordError
 from coord.system.timeouts import scaled

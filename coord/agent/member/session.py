@@ -6,14 +6,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from coord.agent.actions import Apply, Grant
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import RoleContext
 from coord.agent.failsafe import FailsafeState
-from coord.agent.handoff import AgentHandoff
+from coord.agent.member.handoff import AgentHandoff
+from coord.agent.member.tasks import BackgroundTasks
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.supervisor import Supervisor
-from coord.agent.tasks import BackgroundTasks
+from coord.agent.supervisor.actions import Apply, Grant
+from coord.agent.supervisor.machine import Supervisor
 from coord.client import aio, records
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
 from coord.client.member import drill
@@ -43,7 +43,7 @@ SESSION_FILE: Final = "session.json"
 """In the member's state directory. Holds the token with which it resumes its session."""
 
 
-class GroupMembership:
+class GroupSession:
     """Owns the SDK's member, which is replaced after each failed attempt to join."""
 
     def __init__(
@@ -224,8 +224,8 @@ class GroupMembership:
             self._informed.set()
 
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
-        session = inherited.session if inherited else None
-        tracker = self._tracker = HandoffTracker(self._on_session, session, until_ms)
+        saved = inherited.session if inherited else None
+        tracker = self._tracker = HandoffTracker(self._on_session, saved, until_ms)
         tracker.add_stop_margin(self._supervisor.stop_margin_ms)
         self._failsafe.tracker = tracker
         if inherited and inherited.session.failsafe and inherited.failsafe is not None:

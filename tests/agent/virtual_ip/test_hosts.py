@@ -22,7 +22,7 @@ from tools.polling import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces", "arping")]
 
-SCRIPT = Path(__file__).parents[2] / "deploy/virtual-ip"
+SCRIPT = Path(__file__).parents[3] / "deploy/virtual-ip"
 V4, V6, OTHER = "192.0.2.100/24", "fd00::100/64", "192.0.2.101/24"
 NOBODY = "02:00:00:00:00:99"
 LEASES = ("60s", "3s")

@@ -5,18 +5,18 @@ import logging
 import signal
 from typing import Final
 
-from coord.agent.actions import Apply, Grant, RoleChange
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
-from coord.agent.exit_causes import ended_by_itself, find_cause, find_server_cause
 from coord.agent.health.checks import Checks
-from coord.agent.membership import GroupMembership
-from coord.agent.pending_settings import PendingSettings
+from coord.agent.member.exit_causes import ended_by_itself, find_cause, find_server_cause
+from coord.agent.member.pending_settings import PendingSettings
+from coord.agent.member.session import GroupSession
+from coord.agent.member.tasks import BackgroundTasks, error_message
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
-from coord.agent.supervisor import Hang, Phase, Supervisor
-from coord.agent.tasks import BackgroundTasks, error_message
+from coord.agent.supervisor.actions import Apply, Grant, RoleChange
+from coord.agent.supervisor.machine import Hang, Phase, Supervisor
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
@@ -42,7 +42,7 @@ class ProgramRunner:
         supervisor: Supervisor,
         apply: Apply,
         clock: Clock,
-        membership: GroupMembership,
+        session: GroupSession,
         pending: PendingSettings,
         addresses: AddressKeeper,
     ) -> None:
@@ -52,7 +52,7 @@ class ProgramRunner:
         self._supervisor = supervisor
         self._apply = apply
         self._now = clock.member_ms
-        self._membership = membership
+        self._session = session
         self._pending = pending
         self._addresses = addresses
         self.process: GuardedProcess | None = None
@@ -70,8 +70,8 @@ class ProgramRunner:
             awaited=supervisor.awaits,
         )
         if isinstance(driver, DatabaseDriver):
-            membership.prepare_move = driver.prepare_move
-            membership.close_sessions = driver.close_sessions
+            session.prepare_move = driver.prepare_move
+            session.close_sessions = driver.close_sessions
 
     @property
     def pid(self) -> int | None:
@@ -80,13 +80,13 @@ class ProgramRunner:
         return pid.result() if pid and pid.done() and not pid.cancelled() else None
 
     def start(self, grant: Grant | None) -> None:
-        context = self._membership.role_context(grant)
+        context = self._session.role_context(grant)
         preparing = self._preparing = asyncio.ensure_future(self._driver.prepare(context))
 
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
             reason = error_message(done)
-            retry = self._must_retry(done, offline=not self._membership.connected())
+            retry = self._must_retry(done, offline=not self._session.connected())
             # A Stop that came after the task was done could not cancel it.
             if reason or self._supervisor.phase == Phase.STOPPING:
                 self._apply(self._supervisor.exited(self._now(), reason, retry=retry))
@@ -99,7 +99,7 @@ class ProgramRunner:
     def take_over(self, process: GuardedProcess) -> None:
         """Continues with a program that the previous agent has started."""
         log.info("taking over the running program from the previous agent")
-        self._driver.resume(self._membership.role_context(self._supervisor.active_grant))
+        self._driver.resume(self._session.role_context(self._supervisor.active_grant))
         self._monitor(process)
 
     def stop(self, reason: str, *, kill: bool) -> None:
@@ -113,7 +113,7 @@ class ProgramRunner:
             self._preparing.cancel()
 
     def change_role(self, change: RoleChange, grant: Grant | None) -> None:
-        context = self._membership.role_context(grant, demoting=change == RoleChange.DEMOTE)
+        context = self._session.role_context(grant, demoting=change == RoleChange.DEMOTE)
         log.info("%s: changing the program's role", change.value)
         task = self._role_change = asyncio.ensure_future(self._driver.change_role(change, context))
 
@@ -137,7 +137,7 @@ class ProgramRunner:
         active = supervisor.active_grant
         if active != self._cleanup_grant:
             self._cleanup_grant = active
-            context = self._membership.role_context(active, demoting=True)
+            context = self._session.role_context(active, demoting=True)
             self._processes.set_cleanup_command(
                 self._addresses.cleanup_command(self._driver.cleanup_command(context))
                 if active

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from coord.agent.config.load import load
-from coord.agent.member import ManagedMember
-from coord.agent.registry import create_driver
+from coord.agent.driver_registry import create_driver
+from coord.agent.member.managed import ManagedMember
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tests.support.agent.guardian import guarded
@@ -30,7 +30,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
         running = asyncio.create_task(agent.run(stop))
         try:
             await eventually(lambda: agent.status()["role"] == "primary")
-            before, runner = agent.status(), agent._membership.member._runner
+            before, runner = agent.status(), agent._session.member._runner
             # As a node of the previous release does in a switchover.
             tracker, owned = runner.tracker, {0: before["term"], 1: 99}
             runner._run_actions(tracker.roles(clock.member_ms(), tracker.session, 1 << 40, owned))

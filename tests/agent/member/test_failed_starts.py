@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent import exit_causes
 from coord.agent.config.member import MemberConfig
+from coord.agent.member import exit_causes
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
 from tests.support.agent.guardian import guarded
 from tools.polling import eventually

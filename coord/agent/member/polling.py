@@ -4,14 +4,14 @@ import asyncio
 import logging
 from typing import Final
 
-from coord.agent.actions import Apply
-from coord.agent.diagnostics import DiagnosticsCollector
 from coord.agent.drivers.base import DatabaseDriver, Driver
-from coord.agent.handoff import AgentHandoff
-from coord.agent.membership import GroupMembership
-from coord.agent.program import ProgramRunner
-from coord.agent.supervisor import Phase, Supervisor
-from coord.agent.tasks import BackgroundTasks
+from coord.agent.member.diagnostics import DiagnosticsCollector
+from coord.agent.member.handoff import AgentHandoff
+from coord.agent.member.program import ProgramRunner
+from coord.agent.member.session import GroupSession
+from coord.agent.member.tasks import BackgroundTasks
+from coord.agent.supervisor.actions import Apply
+from coord.agent.supervisor.machine import Phase, Supervisor
 from coord.core.replication import Replication, ReplicationState
 from coord.interfaces import Clock
 from coord.system.timeouts import scaled
@@ -36,7 +36,7 @@ class DriverPoller:
         supervisor: Supervisor,
         apply: Apply,
         clock: Clock,
-        membership: GroupMembership,
+        session: GroupSession,
         program: ProgramRunner,
         diagnostics: DiagnosticsCollector,
     ) -> None:
@@ -45,7 +45,7 @@ class DriverPoller:
         self._supervisor = supervisor
         self._apply = apply
         self._now = clock.member_ms
-        self._membership = membership
+        self._session = session
         self._program = program
         self._diagnostics = diagnostics
         state = inherited.replication if inherited else None
@@ -92,15 +92,15 @@ class DriverPoller:
         advice = "" if self._driver.problem in self._detail else self._driver.problem
         detail = "; ".join(filter(None, (self._detail, advice)))
         # First, so that a heartbeat never has a new server's health and the old one's diagnostics.
-        changed = self._membership.member._set_diagnostics(self._diagnostics.current())
-        self._membership.member.report(
+        changed = self._session.member._set_diagnostics(self._diagnostics.current())
+        self._session.member.report(
             "healthy" if healthy else "failed",
             detail,
             progress=self._progress,
             replication=self.replication(),
         )
         if changed:
-            self._membership.member.send_heartbeat()
+            self._session.member.send_heartbeat()
 
     async def read_progress(self) -> None:
         """Reads the position for the next report."""

@@ -1,4 +1,4 @@
-"""The actions that the supervisor returns and `member.ManagedMember` executes."""
+"""The actions that the supervisor returns and `ManagedMember` executes."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

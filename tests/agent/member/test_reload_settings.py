@@ -11,7 +11,7 @@ from click import unstyle
 from click.testing import CliRunner
 
 from coord.agent.cli import agent
-from coord.agent.pending_settings import PendingSettings
+from coord.agent.member.pending_settings import PendingSettings
 from coord.cli.commands.status import format_status
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster

@@ -3,8 +3,8 @@
 import pytest
 
 from coord.agent.config.load import load
+from coord.agent.config.missing_files import MissingFile
 from coord.agent.runtime import select_watchdog
-from coord.agent.startup import MissingFile
 from coord.errors import ConfigError
 
 MEMBER = '[agent]\nstate = "state"\n[member]\ngroup = "g"\nid = "a"\nendpoints = "127.0.0.1:1"\n'

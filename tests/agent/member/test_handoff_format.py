@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from coord.agent.actions import Grant
-from coord.agent.handoff import AgentHandoff
+from coord.agent.member.handoff import AgentHandoff
+from coord.agent.supervisor.actions import Grant
 from coord.core.replication import ReplicationState
 
 REQUIRED = {

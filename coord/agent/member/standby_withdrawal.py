@@ -3,17 +3,17 @@
 import asyncio
 from collections.abc import Callable
 
-from coord.agent.membership import GroupMembership
-from coord.agent.program import ProgramRunner
-from coord.agent.supervisor import Phase, Supervisor
+from coord.agent.member.program import ProgramRunner
+from coord.agent.member.session import GroupSession
+from coord.agent.supervisor.machine import Phase, Supervisor
 
 
-class PlannedRestart:
+class StandbyWithdrawal:
     def __init__(
-        self, supervisor: Supervisor, membership: GroupMembership, program: ProgramRunner
+        self, supervisor: Supervisor, session: GroupSession, program: ProgramRunner
     ) -> None:
         self._supervisor = supervisor
-        self._membership = membership
+        self._session = session
         self._program = program
         self._task: asyncio.Task[None] | None = None
 
@@ -22,7 +22,7 @@ class PlannedRestart:
     ) -> None:
         """Calls `restart`, unless the program ends first or `wanted` becomes false. Callers repeat
         their request, so one that arrives during the wait is dropped."""
-        process, withdrawal = self._program.process, self._membership.member._withdrawal()
+        process, withdrawal = self._program.process, self._session.member._withdrawal()
         serves = self._supervisor.phase == Phase.READY and self._supervisor.active_grant is None
         if not serves or withdrawal is None or not withdrawal.may_begin():
             restart()
