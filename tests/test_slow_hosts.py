@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
-from coord.agent.drivers.mysql.context import repeat
-from coord.agent.drivers.postgres import monitor
+from coord.agent.databases.mysql.replication.context import repeat
+from coord.agent.databases.postgres import monitor
 from coord.client.transport import pool
 from coord.client.transport.channel import OPTIONS
 from coord.node.apply_monitor import BEHIND_CHECKS, CHECK_MS, ApplyMonitor, PeerProgress

@@ -34,5 +34,5 @@ from another boot or directory prove nothing. In those cases the lease expires a
 
 Read `supervisor.py` first (the rules, as a pure state machine), then `member.py` (which executes
 them), `handoff.py`, `process/jobs.py` (the guardian's logic), `parent.py` and `witness/monitor.py`.
-Database support starts at `drivers/base.py`.
+Database support starts at `databases/__init__.py`.
 """

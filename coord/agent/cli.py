@@ -15,10 +15,10 @@ from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
 from coord.agent.config.missing_files import MissingFile, check_tls_files
-from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.settings import Database
-from coord.agent.drivers.storage import files
-from coord.agent.drivers.storage.layout import DISCARD
+from coord.agent.databases.settings import Database
+from coord.agent.databases.storage import files
+from coord.agent.databases.storage.flags import Flag
+from coord.agent.databases.storage.layout import DISCARD
 from coord.agent.settings import Identity
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask

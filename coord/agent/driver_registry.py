@@ -10,19 +10,20 @@ from typing import Final, NamedTuple
 
 from coord.agent.config.databases import DatabaseSettings
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.base import DatabaseDriver, Driver
-from coord.agent.drivers.bootstrap import check_command
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.databases.bootstrap import check_command
+from coord.agent.databases.checks.trial import run_trial
+from coord.agent.databases.mysql.config.settings import Mariadb, Mysql
+from coord.agent.databases.postgres.config.settings import Postgres
+from coord.agent.drivers.base import Driver
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.hooks import HookDriver, examine_restarts
-from coord.agent.drivers.mysql.settings import Mariadb, Mysql
-from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.drivers.trial import run_trial
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.errors import CoordError
 from coord.system import SystemClock
 
-DRIVERS_PACKAGE: Final = "coord.agent.drivers"
+DRIVERS_PACKAGE: Final = "coord.agent.databases"
 
 
 class DriverEntry(NamedTuple):
@@ -36,9 +37,9 @@ class DriverEntry(NamedTuple):
 
 
 DRIVERS: Final[dict[type, DriverEntry]] = {
-    Postgres: DriverEntry(".postgres.driver", "PostgresDriver", ".postgres"),
-    Mariadb: DriverEntry(".mysql.mariadb", "MariadbDriver", ".mysql"),
-    Mysql: DriverEntry(".mysql.mysql", "MysqlDriver", ".mysql"),
+    Postgres: DriverEntry(".postgres.driver", "PostgresDriver", ".postgres.checks"),
+    Mariadb: DriverEntry(".mysql.mariadb", "MariadbDriver", ".mysql.checks"),
+    Mysql: DriverEntry(".mysql.mysql", "MysqlDriver", ".mysql.checks"),
 }
 
 

@@ -9,7 +9,7 @@ import tomllib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from coord.agent.drivers.mysql.options import canonical
+from coord.agent.databases.mysql.config.options import canonical
 from coord.deployment.model import Host, Unit
 
 _STORED_PROGRAMS: Final = {

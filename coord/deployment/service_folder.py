@@ -17,9 +17,9 @@ from coord.agent.config.failsafe import ports_of
 from coord.agent.config.load import AgentConfig
 from coord.agent.config.load import load as load_agent
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.mysql.settings import Mariadb, Mysql
-from coord.agent.drivers.passwords import parse_passwords
-from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.databases.mysql.config.settings import Mariadb, Mysql
+from coord.agent.databases.passwords import parse_passwords
+from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.settings import CheckKind, Run
 from coord.agent.virtual_ip.plan import moves_address
 from coord.config import Config

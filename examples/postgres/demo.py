@@ -10,7 +10,7 @@ import os
 import sys
 import time
 
-from coord.agent.drivers.postgres.binaries import find_programs
+from coord.agent.databases.postgres.config.binaries import find_programs
 from coord.daemon.local import LOOPBACK
 from tools.harness.group import PASSWORD
 from tools.harness.haproxy import HAPROXY, haproxy

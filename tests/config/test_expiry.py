@@ -2,7 +2,7 @@
 
 import time
 
-from coord.agent.drivers.examination import certificate_warnings
+from coord.agent.databases.checks.examination import certificate_warnings
 from coord.tls.expiry import file_warnings
 from tests.support.pki import authority, leaf
 

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from coord.agent.drivers.flags import Flag
+from coord.agent.databases.storage.flags import Flag
 from tools.harness.databases import SQL_ERRORS, wait_for
 from tools.harness.servers import GROUP
 

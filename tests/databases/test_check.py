@@ -235,7 +235,7 @@ def test_a_trial_that_takes_too_long_is_only_a_warning(cluster):
     a = cluster.a
     set_first_sql(cluster, "SELECT pg_sleep(100);")
     program = (
-        "from coord.agent.drivers import trial; trial.TIMEOUT_S = 1; "
+        "from coord.agent.databases.checks import trial; trial.TIMEOUT_S = 1; "
         "from coord.agent.main import main; main()"
     )
     result = cluster.run(sys.executable, "-c", program, *a.configure()[-2:], "check", env=a.env)

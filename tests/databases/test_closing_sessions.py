@@ -11,7 +11,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from coord.agent.drivers import client_sessions
+from coord.agent.databases.sessions import client_sessions
 from tests.support.databases.sessions import offer_tls, sleep
 from tools.chaos.databases.closed_sessions import (
     INSERT,

@@ -6,8 +6,8 @@ import ctypes.util
 import pytest
 
 from coord.agent.config.load import load
-from coord.agent.drivers.postgres.health import HealthCheck
-from coord.agent.drivers.postgres.server import Server
+from coord.agent.databases.postgres.server.health import HealthCheck
+from coord.agent.databases.postgres.server.local import Server
 from coord.system import SystemClock
 from tools.harness.databases import wait_for
 from tools.harness.unmanaged_postgres import running

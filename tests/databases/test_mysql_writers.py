@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.agent.drivers.flags import Flag
+from coord.agent.databases.storage.flags import Flag
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from coord.agent.drivers.postgres.parameters import segment_size
+from coord.agent.databases.postgres.config.parameters import segment_size
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 from tools.harness.unmanaged_postgres import append, base_backup, initdb, running

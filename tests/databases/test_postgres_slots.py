@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.postgres.standby import SLOTS_CYCLE_MS
+from coord.agent.databases.postgres.replication.standby import SLOTS_CYCLE_MS
+from coord.agent.databases.storage.flags import Flag
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP

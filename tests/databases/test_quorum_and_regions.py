@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from coord.agent.drivers.flags import Flag
+from coord.agent.databases.storage.flags import Flag
 from tools.harness.databases import Host, kill_trees, wait_for
 from tools.harness.servers import GROUP
 from tools.harness.slow_standby import slowed

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from coord.agent.drivers.postgres.health import QUERY
+from coord.agent.databases.postgres.server.health import QUERY
 from tools.harness.databases import LOOPBACK, http_status, wait_for
 from tools.harness.servers import GROUP
 

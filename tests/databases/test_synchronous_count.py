@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from coord.agent.drivers.postgres.server import slot_of
+from coord.agent.databases.postgres.server.local import slot_of
 from tools.harness.databases import SQL_ERRORS, Host, wait_for
 from tools.harness.servers import GROUP
 from tools.harness.slow_standby import slowed

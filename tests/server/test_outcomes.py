@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent.drivers import group_record
+from coord.agent.databases.lineage import group_record
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.client.transport.channel import error_of
 from coord.core.commands import DeleteGroup

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import coord
-from coord.agent.drivers.group_record import GroupRecord
+from coord.agent.databases.lineage.group_record import GroupRecord
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable

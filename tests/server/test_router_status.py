@@ -5,8 +5,8 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from coord.agent.drivers.settings import AWAITED_STANDBY_MISSING, NO_SYNCHRONOUS_STANDBY
-from coord.agent.drivers.stalls import STANDBY_STALLED
+from coord.agent.databases.replication.stalls import STANDBY_STALLED
+from coord.agent.databases.settings import AWAITED_STANDBY_MISSING, NO_SYNCHRONOUS_STANDBY
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.commands import AskedRelease, AskRelease, SetDrain
 from coord.core.levels import SERVING_LEVEL

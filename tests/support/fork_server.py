@@ -37,8 +37,8 @@ IMPORTED_ON_USE = {
         "coord.agent.parent_client",
         "coord.agent.runtime",
         "coord.agent.http.server",
-        "coord.agent.drivers.postgres.driver",
-        "coord.agent.drivers.mysql.mariadb",
+        "coord.agent.databases.postgres.driver",
+        "coord.agent.databases.mysql.mariadb",
     ],
 }
 

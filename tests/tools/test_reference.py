@@ -6,7 +6,7 @@ import pytest
 from aiohttp import web
 
 from coord.agent.config import load, member
-from coord.agent.drivers import settings
+from coord.agent.databases import settings
 from coord.fencing import sqlite
 from coord.web.json_api import JsonApi
 from tools.reference import Outdated, agent_toml, http_api, public_api

@@ -8,7 +8,7 @@ from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
 
-from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.databases.postgres.config.settings import newest_programs
 from tools.bench.programs import CLIENTS, PEERS, ROOT
 from tools.bench.systems.etcd import install as etcd
 from tools.bench.systems.sentinel.cluster import Sentinel

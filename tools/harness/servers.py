@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.databases.postgres.config.settings import newest_programs
 
 DATABASES = ("postgres", "mariadb", "mysql")
 GROUP = "orders"

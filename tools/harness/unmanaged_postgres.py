@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from signal import SIGINT
 
-from coord.agent.drivers.postgres.binaries import binary_version, installed
+from coord.agent.databases.postgres.config.binaries import binary_version, installed
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import TIMEOUT_S, Cluster, Host, Process, wait_for
 

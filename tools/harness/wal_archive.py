@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from coord.agent.drivers.postgres.timeline import switch_points
+from coord.agent.databases.replication.timeline import switch_points
 from coord.daemon.local import LOOPBACK
 from tools.harness.databases import Cluster, Host, kill_trees, wait_for
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from enum import Enum
 
-from coord.agent.drivers.flags import Flag
-from coord.agent.drivers.mysql import start_rules as mysql
-from coord.agent.drivers.postgres import start_rules as postgres
-from coord.agent.drivers.start_plan import Not
+from coord.agent.databases.mysql.start import rules as mysql
+from coord.agent.databases.postgres.start import rules as postgres
+from coord.agent.databases.start_plan import Not
+from coord.agent.databases.storage.flags import Flag
 from tools.reference import Outdated
 from tools.reference.pages import code_list, table
 from tools.reference.public_api import find_module

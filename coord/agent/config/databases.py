@@ -5,8 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
-from coord.agent.drivers.mysql.settings import Mariadb, Mysql, read_mariadb, read_mysql
-from coord.agent.drivers.postgres.settings import Postgres, read_postgres
+from coord.agent.databases.mysql.config.settings import Mariadb, Mysql, read_mariadb, read_mysql
+from coord.agent.databases.postgres.config.settings import Postgres, read_postgres
 from coord.config.tables import Table
 
 DatabaseSettings: TypeAlias = Postgres | Mariadb | Mysql

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.agent.config.virtual_ip import read_virtual_ips
-from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.redaction import name_of
 from coord.agent.settings import (
     About,

@@ -6,24 +6,11 @@ that works under the lease through the guardian (`GuardianClient.call`), so that
 the lease expires.
 """
 
-import asyncio
-from abc import abstractmethod
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
-from coord.agent.drivers.examination import Examination
-from coord.agent.drivers.findings import Finding
-from coord.agent.drivers.leaving import LeavingStandby
-from coord.agent.drivers.ports import why_cannot_listen
-from coord.agent.drivers.settings import Database
-from coord.agent.failsafe import FailsafeState
 from coord.agent.supervisor.actions import RoleChange
-from coord.client.session import LeaseTracker
-from coord.core.replication import Replication
-from coord.core.warnings import StatusWarning
-from coord.errors import OutcomeUnknown, Unavailable
+from coord.errors import Unavailable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,106 +86,3 @@ class RetryLater(Unavailable):
     """Raised by `prepare` or `change_role` if the program is not at fault, for example because no
     coordinator answers. The call is repeated after a short delay and uses none of the restart
     budget."""
-
-
-@contextmanager
-def retried() -> Iterator[None]:
-    """Keeps a coordinator or server that does not answer from using up the restart budget."""
-    try:
-        yield
-    except (Unavailable, OutcomeUnknown) as error:
-        raise RetryLater(error.message) from None
-
-
-class DatabaseDriver(Driver):
-    """A driver for a database, which can also query its server.
-
-    `prepare` without a term must not depend on the coordinator if there is data: the server starts
-    read-only then. It may be called before the member has joined its group.
-    """
-
-    on_restart: Callable[[str], None] | None = None
-    """Set by the agent."""
-    not_serving: str = ""
-    """Why the server cannot commit under its term, although it is not at fault."""
-    on_change: Callable[[], None] | None = None
-    """Set by the agent. Call it when `not_serving` has changed."""
-    lease_tracker: LeaseTracker | None = None
-    """The member's lease state. Set by the agent."""
-    leaving: LeavingStandby | None = None
-    """Set by a driver whose commits can wait for standbys."""
-    quorum_commit: bool = False
-    """Commits wait for some of the synchronous standbys, whichever answer first."""
-    _overdue: frozenset[tuple[int, str]] = frozenset()
-    """The transactions that outlasted the last `prepare_move`."""
-    _port_problem: str = ""
-    """Why the last `_require_port` failed."""
-
-    @abstractmethod
-    async def check(self) -> str:
-        """Logs in on a new connection and runs a query. Returns the error, or an empty string. The
-        agent applies the timeout; an exception is a failure."""
-
-    @abstractmethod
-    def replication(self) -> Replication | None:
-        """As last read from the server; None: unknown. Must not block."""
-
-    async def examine(self) -> Examination:
-        """Reads the running server's settings, about once a second. An exception means unknown."""
-        return Examination(pending=())
-
-    def failover_quorum(self) -> int:
-        """See the API's `Diagnostics`. 0 on a standby."""
-        return 0
-
-    def is_replaceable(self) -> bool:
-        """Whether this is a primary whose successor would have every acknowledged commit, and could
-        commit without it. Asks no server: positions prove nothing while sessions still commit."""
-        return False
-
-    def warnings(self) -> tuple[StatusWarning, ...]:
-        """Problems for `coordctl status` that do not affect health. Must not block. Each change is
-        sent to the nodes, so a text should not contain a counter or an age."""
-        return ()
-
-    async def startup_progress(self) -> object:
-        """Polled until the checks first pass. Whenever the value changes, the start timeout begins
-        again. None: unknown."""
-        return None
-
-    def start_faults(self) -> Iterable[Finding]:
-        """What may have made the server exit during its start. Blocks, so it runs in a thread."""
-        return ()
-
-    async def _require_port(self, settings: Database) -> None:
-        """For `prepare`, which is then repeated until the server can listen."""
-        self._port_problem = await asyncio.to_thread(why_cannot_listen, settings)
-        if self._port_problem:
-            raise RetryLater(self._port_problem)
-
-    async def prepare_move(self) -> None:
-        """Shortens the primary's shutdown, before routers hold callers for a planned move. The move
-        may still be abandoned. Cancelled when the nodes stop waiting, and must not raise."""
-
-    async def close_sessions(self) -> None:
-        """Closes each client's session as soon as it is outside a transaction, before a planned
-        stop of a primary or a standby. Routers open no further ones by then. Cancelled when the
-        group's time is up or the lease is at risk, and must not raise."""
-
-    def use_failsafe(self, failsafe: FailsafeState) -> None:
-        """Called once, before any other method."""
-
-    def session(self) -> bytes | None:
-        """The member's current session id."""
-        return self.lease_tracker.session if self.lease_tracker else None
-
-    def set_not_serving(self, reason: str) -> None:
-        if reason != self.not_serving:
-            self.not_serving = reason
-            if self.on_change is not None:
-                self.on_change()
-
-    def request_restart(self, reason: str) -> None:
-        """Asks the supervisor to restart the server, without using the restart budget."""
-        if self.on_restart is not None:
-            self.on_restart(reason)

@@ -4,8 +4,8 @@ import asyncio
 import logging
 from typing import Final
 
-from coord.agent.drivers.base import DatabaseDriver
-from coord.agent.drivers.examination import Examination
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.databases.checks.examination import Examination
 from coord.agent.member.pending_settings import PendingSettings
 from coord.agent.member.program import ProgramRunner
 from coord.agent.process.guardian_client import GuardedProcess

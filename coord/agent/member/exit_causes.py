@@ -16,7 +16,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.base import DatabaseDriver
+from coord.agent.databases.base import DatabaseDriver
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
 from coord.agent.supervisor.failed_starts import ExitCause

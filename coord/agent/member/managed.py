@@ -11,7 +11,8 @@ from dataclasses import replace
 from typing import assert_never
 
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.base import DatabaseDriver, Driver
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.drivers.base import Driver
 from coord.agent.failsafe import FailsafeState
 from coord.agent.health.condition import MemberCondition
 from coord.agent.member.diagnostics import DiagnosticsCollector

@@ -4,7 +4,8 @@ import asyncio
 import logging
 from typing import Final
 
-from coord.agent.drivers.base import DatabaseDriver, Driver
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.drivers.base import Driver
 from coord.agent.member.diagnostics import DiagnosticsCollector
 from coord.agent.member.handoff import AgentHandoff
 from coord.agent.member.program import ProgramRunner

@@ -6,7 +6,8 @@ import signal
 from typing import Final
 
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.drivers.base import Driver, RetryLater, RoleContext
 from coord.agent.health.checks import Checks
 from coord.agent.member.exit_causes import ended_by_itself, find_cause, find_server_cause
 from coord.agent.member.pending_settings import PendingSettings

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from coord.agent.drivers.leaving import LeavingStandby
+from coord.agent.databases.replication.leaving import LeavingStandby
 from coord.agent.supervisor.actions import Apply
 from coord.agent.supervisor.machine import Phase, Supervisor
 from coord.client.session import LeaseTracker

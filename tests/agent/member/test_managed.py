@@ -9,7 +9,8 @@ import pytest
 
 import coord
 from coord.agent.config.member import MemberConfig
-from coord.agent.drivers.base import DatabaseDriver, RetryLater
+from coord.agent.databases.base import DatabaseDriver
+from coord.agent.drivers.base import RetryLater
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member.managed import ManagedMember
 from coord.agent.process.exit_status import ExitStatus

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent.drivers.group_record import GroupRecord
-from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, PromotionStep
-from coord.agent.drivers.lineage_tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
-from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.databases.lineage.group_record import GroupRecord
+from coord.agent.databases.lineage.rules import Acks, PromotionStep
+from coord.agent.databases.lineage.tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.settings import SynchronousMode
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.fsm.restore import restore_state

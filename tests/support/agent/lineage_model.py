@@ -8,10 +8,15 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import NamedTuple
 
-from coord.agent.drivers import lineage
-from coord.agent.drivers.history import History
-from coord.agent.drivers.lineage import Acks, LineageRecord, PromotionCandidate, PromotionStep
-from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.databases.lineage import rules as lineage
+from coord.agent.databases.lineage.rules import (
+    Acks,
+    LineageRecord,
+    PromotionCandidate,
+    PromotionStep,
+)
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.settings import SynchronousMode
 
 
 class Transaction(NamedTuple):

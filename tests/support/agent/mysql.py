@@ -1,7 +1,7 @@
 """The settings of a MySQL server that is never started."""
 
-from coord.agent.drivers.mysql.settings import Mysql
-from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.databases.mysql.config.settings import Mysql
+from coord.agent.databases.settings import SynchronousMode
 
 
 def mysql(data, **more):

@@ -1,6 +1,6 @@
 """MariaDB and MySQL servers that run and replicate without an agent."""
 
-from coord.agent.drivers.mysql.settings import find_server
+from coord.agent.databases.mysql.config.settings import find_server
 from tools.harness.databases import wait_for
 
 

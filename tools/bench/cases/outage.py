@@ -25,8 +25,8 @@ from typing import Any
 
 import aiohttp
 
-from coord.agent.drivers.group_record import GroupRecord
-from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.databases.lineage.group_record import GroupRecord
+from coord.agent.databases.postgres.config.settings import newest_programs
 from coord.agent.settings import Identity
 from coord.client.transport.channel import Tls
 from coord.errors import CoordError, Unavailable

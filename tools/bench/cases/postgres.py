@@ -17,7 +17,7 @@ from typing import Any
 
 import psycopg
 
-from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.databases.postgres.config.settings import newest_programs
 from coord.errors import CoordError, Unavailable
 from tools.bench.process_stats import wait_for_spare_cpu
 from tools.bench.report import Samples, format_postgres_table, print_progress

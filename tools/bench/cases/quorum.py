@@ -15,7 +15,7 @@ from typing import Any
 
 import psycopg
 
-from coord.agent.drivers.postgres.settings import newest_programs
+from coord.agent.databases.postgres.config.settings import newest_programs
 from coord.errors import Unavailable
 from tools.bench.report import Row, Samples, format_comparison
 from tools.bench.systems.patroni.cluster import DEFAULTS, PatroniGroup, install

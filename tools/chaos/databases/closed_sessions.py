@@ -20,12 +20,12 @@ from pathlib import Path
 from typing import Any, cast
 
 from coord.agent.config.load import load
-from coord.agent.drivers.client_sessions import ClientSessions
-from coord.agent.drivers.mysql.client_sessions import MysqlSessions
-from coord.agent.drivers.mysql.mariadb_server import MariadbServer
-from coord.agent.drivers.postgres.client_sessions import PostgresSessions
-from coord.agent.drivers.postgres.server import Server
-from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.databases.mysql.server.client_sessions import MysqlSessions
+from coord.agent.databases.mysql.server.mariadb_server import MariadbServer
+from coord.agent.databases.postgres.config.settings import Postgres
+from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
+from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.sessions.client_sessions import ClientSessions
 from coord.system.clock import SystemClock
 from coord.system.randomness import SystemRandomSource
 from tools.harness.databases import SQL_ERRORS, TIMEOUT_S, Cluster, Host, wait_for

@@ -32,7 +32,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from itertools import count, permutations
 
-from coord.agent.drivers import continuity
+from coord.agent.databases.lineage import continuity
 from tools.chaos.databases.archive_faults import ArchiveFaults
 from tools.chaos.databases.sync_changes import SyncChanges
 from tools.harness.databases import SQL_ERRORS, Cluster, Host, wait_for

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from coord.agent.drivers.group_record import SLACK
+from coord.agent.databases.lineage.group_record import SLACK
 from tools.harness.databases import SQL_ERRORS, Cluster, Host
 from tools.harness.slow_standby import slowed
 

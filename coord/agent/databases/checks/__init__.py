@@ -1,0 +1,1 @@
+"""The shared parts of `coord-agent check`, and of examining a running server's settings."""

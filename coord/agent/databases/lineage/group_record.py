@@ -1,0 +1,273 @@
+"""Reads and updates a group's database identifier and its promotable members.
+
+A member is promotable if it has every acknowledged commit. The coordinator stores both
+(`Group.data`, `Group.heirs`), because they are needed after the primary has failed. The API calls
+the promotable members "heirs".
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from coord.agent.databases.lineage.rules import LineageRecord
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.replication.leaving import LeavingStandby
+from coord.agent.failsafe import FailsafeState
+from coord.agent.settings import Identity
+from coord.api.v1 import discovery_pb2, member_pb2
+from coord.api.v1.member_pb2_grpc import MemberServiceStub
+from coord.client.discovery import Client
+from coord.client.records import MemberStatus
+from coord.client.transport.channel import OPTIONS
+from coord.client.transport.pool import ChannelPool
+from coord.client.transport.refusals import Refusals
+from coord.errors import (
+    ACCESS_ERRORS,
+    Conflict,
+    CoordError,
+    OutcomeUnknown,
+    TooMuch,
+    Unavailable,
+    cause_text,
+    settles_request,
+)
+from coord.interfaces import Clock, NodeMs
+from coord.system import SystemRandomSource
+from coord.system.timeouts import scaled
+
+RPC_TIMEOUT_S = 2.0
+"""For one attempt on one node."""
+TIMEOUT_MS = 5_000
+SLACK = " slack "
+"""Appended to the position, so that an agent without quorum commit cannot read the record. It would
+take any promotable standby for complete."""
+PATIENT_MS = 300_000
+SEQUENCE_GAP = 1 << 20
+"""A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
+
+
+class GroupState(NamedTuple):
+    """The group's state, as stored by the coordinator."""
+
+    data: str
+    """The identifier of the group's database."""
+    promotable: tuple[str, ...]
+    record: LineageRecord = LineageRecord()
+    has_lineage: bool = False
+    """The nodes record lineage and report `forced` (feature level 3)."""
+    owner_term: int = 0
+    """The current owner's term; 0 if there is none."""
+    forced: bool = False
+    """An operator chose that owner."""
+
+    def is_forced(self, term: int) -> bool:
+        return self.forced and self.owner_term == term
+
+
+UNKNOWN = GroupState("", ())
+"""Stands in while no node has answered. Compare it by identity."""
+
+
+def nearby(members: Sequence[MemberStatus], primary: str) -> set[str]:
+    """The standbys that may be in the primary's region. It goes by what the nodes know, because a
+    reload changes no region. If the primary has none yet, there are none."""
+    regions = {one.member: one.region for one in members}
+    own = regions.pop(primary, "")
+    return {member for member, region in regions.items() if own and region in (own, "")}
+
+
+class GroupRecord:
+    """Must be created in a running event loop. Methods raise CoordError."""
+
+    def __init__(
+        self, identity: Identity, clock: Clock, session: Callable[[], bytes | None] = lambda: None
+    ) -> None:
+        """`session` returns the member's current session id, as proof that it owns the slot."""
+        self._session = session
+        self.has_lineage = False
+        """As in the last response."""
+        self.failsafe = FailsafeState(clock)
+        """Replaced by the member's."""
+        self.leaving = LeavingStandby()
+        self._sequence = 0
+        self._patient_until_ms = NodeMs(0)
+        self._group = identity.group
+        self._clock = clock
+        self._rng = SystemRandomSource()
+        self._pending: tuple[object, str] = (None, "")
+        """The last update with an unknown outcome, and its request id."""
+        credentials = {
+            "tls": identity.tls,
+            "token": identity.token or None,
+            "discover": identity.discover,
+        }
+        self._nodes = ChannelPool(
+            identity.endpoints,
+            clock=clock,
+            rng=self._rng,
+            options=OPTIONS,
+            **credentials,  # type: ignore[arg-type]
+        )
+        self.client = Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
+
+    async def read(self) -> GroupState:
+        """A linearizable read of the group's state."""
+        return await self._call(member_pb2.HeirsRequest(group=self._group))
+
+    async def is_nearby(self, primary: str, standby: str) -> bool:
+        return standby in nearby(await self.client.members(self._group), primary)
+
+    async def synchronous_of(self, member: str) -> str:
+        """The value of `synchronous` that a member reports, or "" if the nodes do not know it."""
+        request = discovery_pb2.ListMembersRequest(group=self._group)
+        found = await self.client._call("ListMembers", request, discovery_pb2.ListMembersResponse)
+        values = (one.settings.get("synchronous", "") for one in found.members if one.id == member)
+        return next(values, "")
+
+    async def leaves_to_successor(self) -> bool:
+        """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause
+        is common to all members, none would wait long enough for it to pass."""
+        if (now := self._clock.node_ms()) < self._patient_until_ms:
+            return False
+        try:
+            promotable = (await self.read()).promotable
+            members = await self.client.members(self._group)
+        except CoordError:
+            return False
+        found = any(
+            one.state == "live" and one.health != "failed"
+            for one in members
+            if one.member in promotable and not (one.slots or one.nofailover or one.drained)
+        )
+        self._patient_until_ms = now + PATIENT_MS * found
+        return found
+
+    async def set_promotable(
+        self, slot: int, term: int, data: str, promotable: tuple[str, ...]
+    ) -> None:
+        """Raises Conflict if the term has ended, or the group has another database.
+
+        Raises OutcomeUnknown if some node may still apply the request. Repeat the call until there
+        is an answer.
+        """
+        update = (slot, term, data, promotable)
+        repeated = self._pending[0] == update
+        if not repeated:
+            self._pending = (update, self._rng.token(12).hex())
+        request = member_pb2.HeirsRequest(
+            group=self._group,
+            slot_term=member_pb2.SlotTerm(slot=slot, term=term),
+            data=data,
+            heirs=promotable,
+            request_id=self._pending[1],
+        )
+        try:
+            await self._call(request, in_doubt=repeated)
+        except OutcomeUnknown:
+            raise
+        except CoordError:
+            self._pending = (None, "")
+            raise
+        self._pending = (None, "")
+
+    async def record(
+        self, slot: int, data: str, record: LineageRecord, *, replaces: str = ""
+    ) -> None:
+        """Like `set_promotable`, with lineage if the nodes support it. Call `read` first."""
+        if not self.has_lineage:
+            await self.set_promotable(slot, record.term, data, record.promotable)
+            return
+        self._sequence += 1
+        request = member_pb2.HeirsRequest(
+            group=self._group,
+            slot_term=member_pb2.SlotTerm(slot=slot, term=record.term),
+            data=data,
+            heirs=record.promotable,
+            request_id=self._rng.token(12).hex(),
+            replaces_data=replaces,
+            lineage=member_pb2.Lineage(
+                sequence=self._sequence,
+                writer=record.writer,
+                position=record.position.encode()
+                + (f"{SLACK}{record.slack}" if record.slack else ""),
+                confirmed=record.confirmed.encode(),
+                settled=record.settled,
+            ),
+        )
+        await self._call(request)
+
+    def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupState:
+        promotable, stored = tuple(response.heirs), response.lineage
+        self.failsafe.promotable = promotable
+        self.has_lineage = response.HasField("lineage")
+        if stored.sequence > self._sequence:
+            self._sequence = stored.sequence + SEQUENCE_GAP
+        record = LineageRecord(promotable=promotable)
+        if stored.term:
+            try:
+                text, _, slack = stored.position.partition(SLACK)
+                position, confirmed = map(History.decode, (text, stored.confirmed))
+                record = LineageRecord(
+                    term=stored.term,
+                    promotable=promotable,
+                    writer=stored.writer,
+                    position=position,
+                    confirmed=confirmed,
+                    settled=tuple(stored.settled),
+                    slack=int(slack or 0),
+                )
+            except ValueError as error:
+                raise Unavailable(
+                    f"cannot read the lineage of group {self._group} ({error}); run the same "
+                    f"version of coord-agent as its last primary"
+                ) from None
+        return GroupState(
+            response.data,
+            promotable,
+            record,
+            self.has_lineage,
+            response.owner_term,
+            response.forced,
+        )
+
+    async def _call(
+        self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False
+    ) -> GroupState:
+        """`in_doubt`: an earlier attempt with this request id may be in a log."""
+        changing = bool(request.slot_term.term)
+        if changing:
+            request.session_id = self._session() or b""
+        nodes, last_error = self._nodes, "no node was tried"
+        await nodes.load_credentials(TIMEOUT_MS)
+        nodes.follow_nodes()
+        deadline_ms = self._clock.member_ms() + round(scaled(TIMEOUT_MS))
+        refusals = Refusals(nodes)
+        while self._clock.member_ms() < deadline_ms:
+            endpoint, wait_ms = refusals.pick()
+            await asyncio.sleep(wait_ms / 1000)
+            timeout_s = nodes.attempt_timeout_s(scaled(TIMEOUT_MS) / 1000, scaled(RPC_TIMEOUT_S))
+            try:
+                response = await nodes.call(
+                    endpoint, MemberServiceStub, "Heirs", request, timeout_s, changing=changing
+                )
+            except CoordError as error:
+                in_doubt |= changing and isinstance(error, OutcomeUnknown)
+                last_error = f"{endpoint}: {cause_text(error)}"
+                if not isinstance(error, (Unavailable, OutcomeUnknown, TooMuch, *ACCESS_ERRORS)):
+                    # A Conflict always comes from the log, but older nodes do not mark it.
+                    if not in_doubt or settles_request(error) or isinstance(error, Conflict):
+                        raise
+                    break
+                if refusals.add(endpoint, error):
+                    break
+                refusals.mark_failed(endpoint)
+                continue
+            nodes.endpoints.mark_healthy(endpoint)
+            return self._record_from_proto(response)
+        if in_doubt:
+            raise OutcomeUnknown(
+                f"the promotable members of {self._group} may have been recorded ({last_error})"
+            )
+        raise refusals.prevailing() or Unavailable(
+            f"cannot read or update the promotable members of {self._group} ({last_error})"
+        )

@@ -1,0 +1,1 @@
+"""The [mariadb] and [mysql] tables of agent.toml, and the server's options and accounts."""

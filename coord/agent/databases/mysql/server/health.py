@@ -1,0 +1,49 @@
+"""Whether a MariaDB or MySQL server works, and whether one that is starting makes progress."""
+
+import asyncio
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from coord.agent.databases.mysql.server.connections import error_number, rejected
+from coord.agent.databases.mysql.server.local import Server
+from coord.agent.settings import HUNG_S
+from coord.errors import Unavailable
+
+CONNECTION_LIMITS: Final = (1040, 1203, 1226)
+"""The errors for max_connections, max_user_connections and an account's own limit."""
+
+
+class Health:
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._rejected = False
+
+    async def check(self) -> str:
+        """See `DatabaseDriver.check`."""
+        try:
+            await self._server.query("SELECT 1", timeout_s=HUNG_S)
+        except Unavailable as error:
+            self._rejected = rejected(error)
+            return "" if error_number(error) in CONNECTION_LIMITS else error.message
+        return ""
+
+    async def startup_progress(self) -> object:
+        """A server that rejects logins has finished recovery, and its I/O is no progress."""
+        return None if self._rejected else await asyncio.to_thread(activity, self._server.data)
+
+
+def activity(data: Path) -> list[object]:
+    """Return a value that changes while a server reads or writes. It has no pid file yet."""
+    option = os.fsencode(f"--datadir={data}")
+    found: list[object] = []
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if option in Path("/proc", pid, "cmdline").read_bytes().split(b"\0"):
+                found.append(Path("/proc", pid, "io").read_bytes())
+    if not found:  # Another user's counters require CAP_SYS_PTRACE.
+        with suppress(OSError):
+            files = (*data.glob("ib*"), *data.glob("undo*"), *data.glob("*/*.ibd"))
+            found.append(max((file.stat().st_mtime_ns for file in files), default=0))
+    return found

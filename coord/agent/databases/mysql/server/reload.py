@@ -1,0 +1,177 @@
+"""Applies changed settings to a server that keeps running across `coord-agent reload`."""
+
+import json
+import logging
+import os
+import re
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from coord.agent.databases.mysql.config.accounts import account_statements
+from coord.agent.databases.mysql.config.configuration import (
+    INIT_FILE,
+    PID_FILE,
+    SCHEDULER,
+    SOCKET,
+    Configuration,
+    write_private,
+)
+from coord.agent.databases.mysql.config.options import PLUGINS, Options, parse, sql_value
+from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
+from coord.agent.databases.mysql.server.connections import Connections, error_number, rejected
+from coord.errors import Unavailable
+
+log = logging.getLogger("coord.agent")
+
+APPLIED: Final = "coord.applied"
+ACCESS_DENIED: Final = 1045
+TIMEOUT_S: Final = 10
+
+
+@dataclass(slots=True)
+class Applied:
+    """The settings of the running server."""
+
+    options: Options
+    user: str
+    password: str
+    tls: str
+    accounts_secured: bool = True
+
+
+class Reloader:
+    """Methods raise Unavailable, OSError, or ValueError for a damaged file."""
+
+    def __init__(self, settings: ServerSettings, configuration: Configuration) -> None:
+        self._settings = settings
+        self._configuration = configuration
+        self._connections = Connections(settings)
+        self._applied: Applied | None = None
+        self.done = False
+        """The server has every setting that it can get without a restart."""
+
+    def _wanted(self) -> Applied:
+        settings = self._settings
+        tls = str(settings.tls_ca or settings.tls)
+        if settings.tls_cert:
+            tls += f" {settings.tls_cert} {settings.tls_key} {settings.require_client_cert}"
+        return Applied(self._configuration.effective(), settings.role, settings.password, tls)
+
+    def record_start(self) -> None:
+        self._save(self._wanted())
+        self.done = True
+
+    def _save(self, applied: Applied) -> None:
+        self._applied = applied
+        write_private(self._settings.data / APPLIED, json.dumps(asdict(applied)), self._settings)
+
+    def applied(self) -> Applied:
+        if self._applied is None:
+            file = self._settings.data / APPLIED
+            self._applied = (
+                Applied(**json.loads(file.read_text())) if file.exists() else self._infer()
+            )
+        return self._applied
+
+    def _infer(self) -> Applied:
+        """Infer the settings of a server that an earlier release started."""
+        data = self._settings.data
+        command = Path(f"/proc/{int((data / PID_FILE).read_text())}/cmdline").read_bytes()
+        arguments = os.fsdecode(command).split("\0")[2:-1]
+        builtin = (f"--{PLUGINS}=mysql_clone", f"--{PLUGINS}=semisync_")
+        options = parse(argument for argument in arguments if not argument.startswith(builtin))
+        pattern = r"ALTER USER '(.*)'@'%' IDENTIFIED BY '(.*)'"
+        if not (account := re.search(pattern, (data / INIT_FILE).read_text("utf-8"))):
+            raise ValueError(f"{data / INIT_FILE} names no account")
+        password = re.sub(r"(['\\])\1", r"\1", account[2])
+        return Applied(options, account[1], password, str(False), accounts_secured=False)
+
+    def socket(self) -> str:
+        return str(self._settings.data / self.applied().options.get("socket", SOCKET))
+
+    async def apply(self) -> bool:
+        """Return whether replication needs new credentials or TLS settings."""
+        if self.done:
+            return False
+        old, new = self.applied(), self._wanted()
+        credentials_changed = (old.user, old.password) != (new.user, new.password)
+        if credentials_changed or (self._settings.tls_cert and old.tls != new.tls):
+            await self.update_accounts()
+        elif not old.accounts_secured:
+            try:
+                await self.update_accounts()
+            except Unavailable as error:
+                if not rejected(error):
+                    raise
+                # Raising would interrupt every cycle of the driver's monitoring.
+                log.error("accounts without a password may remain: %s", error.message)
+                new.accounts_secured = False
+        new.options = await self._set_options(old.options, new.options)
+        if self._settings.tls:
+            mysql = isinstance(self._settings, Mysql)
+            if reason := await self._try("ALTER INSTANCE RELOAD TLS" if mysql else "FLUSH SSL"):
+                log.warning("the server did not reload its certificate: %s", reason)
+        self._save(new)
+        self.done = True
+        return credentials_changed or old.tls != new.tls
+
+    def credentials_pending(self) -> bool:
+        old, new = self.applied(), self._settings
+        return (old.user, old.password) != (new.role, new.password)
+
+    async def update_accounts(self) -> None:
+        connections, socket = self._connections, self.socket()
+        try:
+            await connections.query(socket, timeout_s=TIMEOUT_S)
+        except Unavailable as error:
+            if error_number(error) != ACCESS_DENIED:
+                raise
+            old = self.applied()
+            connections = Connections(replace(self._settings, role=old.user, password=old.password))
+        statements = account_statements(self._settings)
+        if isinstance(self._settings, Mysql):
+            # read_only stays on. Copying it afterwards cannot undo a promotion in between.
+            statements.insert(0, "SET GLOBAL super_read_only = OFF")
+            statements.append("SET GLOBAL super_read_only = @@GLOBAL.read_only")
+        await connections.query(socket, *statements, timeout_s=TIMEOUT_S)
+
+    async def _set_options(self, old: Options, new: Options) -> Options:
+        """Return the options that are in effect afterwards."""
+        result = dict(new)
+        # The driver controls the managed options of a running server.
+        for name in sorted((old.keys() | new.keys()) - self._configuration.managed().keys()):
+            if old.get(name) == new.get(name):
+                continue
+            if error := await self._set(name, new.get(name)):
+                log.warning("restart pending: %s cannot be changed while running: %s", name, error)
+                result.pop(name, None)
+                result |= {name: old[name]} if name in old else {}
+            else:
+                log.info("applied the server option %s", name)
+        return result
+
+    async def _set(self, name: str, value: str | None) -> str:
+        if name == "server-id" or not re.fullmatch(r"[\w.-]+", name):
+            return "it is read only at startup"
+        if name == SCHEDULER and (value or "").upper() != "DISABLED":
+            query = "SELECT @@read_only AND @@event_scheduler != 'DISABLED' AS standby"
+            if (await self._connections.query(self.socket(), query))[0]["standby"]:
+                return ""  # It takes effect at a promotion.
+        assignment = f"SET GLOBAL {name.replace('-', '_')} ="
+        error = await self._try(f"{assignment} {'DEFAULT' if value is None else sql_value(value)}")
+        # Without a value, an option is either an empty string or a flag.
+        return await self._try(f"{assignment} ON") if error and value == "" else error
+
+    async def _try(self, statement: str) -> str:
+        """Return the server's error message, if any."""
+        await self._connections.poll(self.socket(), timeout_s=TIMEOUT_S)  # A failed login raises.
+        try:
+            await self._connections.poll(
+                self.socket(), "SET sql_log_bin = 0", statement, timeout_s=TIMEOUT_S
+            )
+        except Unavailable as error:
+            if not rejected(error):
+                raise
+            return error.message.removeprefix(f"{self.socket()}: ")
+        return ""

@@ -1,0 +1,90 @@
+"""Which standbys a semi-synchronous primary lists as promotable. No I/O.
+
+Any one standby acknowledges a commit, so no single one need have them all. A successor asks the
+listed members, and fetches what it lacks.
+
+    strict   A standby is listed before it connects. It stays listed while it is unreachable,
+             because it may have the only other copy of a commit.
+    on       Connected standbys are listed. Commits wait exactly while the list is not empty.
+    off      Standbys that were connected in the last 30 seconds are listed.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from coord.agent.databases.mysql.server.state import ServerState
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.settings import SynchronousMode
+from coord.interfaces import NodeMs
+from coord.system.timeouts import scaled
+
+STALL_MS: Final = 1000
+"""With `on`, how long commits wait without any acknowledgement."""
+ABSENT_MS: Final = {SynchronousMode.ON: 3000, SynchronousMode.OFF: 30_000}
+
+
+def eligible(synchronous_mode: SynchronousMode, standby: ServerState) -> bool:
+    if synchronous_mode == SynchronousMode.OFF:
+        return not (standby.replica and standby.replica.delayed)
+    return standby.ack_enabled or standby.ack_active
+
+
+class Promotable:
+    def __init__(
+        self, synchronous_mode: SynchronousMode, address: str, listed: Iterable[str], now: NodeMs
+    ) -> None:
+        """`address`: the primary's."""
+        self._synchronous_mode = synchronous_mode
+        self._address = address
+        self._seen_ms = dict.fromkeys(listed, now)
+        self._acknowledged = (-1, now)
+        """The primary's counter, and when its commits last were not stuck."""
+        self._earlier = History()
+
+    @property
+    def listed(self) -> tuple[str, ...]:
+        return tuple(sorted(self._seen_ms))
+
+    def update(
+        self,
+        now: NodeMs,
+        primary: ServerState,
+        standbys: Mapping[str, ServerState | None],
+        ack_count: int = 1,
+    ) -> tuple[str, ...]:
+        """`standbys`: all other members; None for those without a new answer. `ack_count`: how
+        many of them commits wait for. It is lowered before commits stop waiting altogether."""
+        seen = {name: at for name, at in self._seen_ms.items() if name in standbys}
+        for name, standby in standbys.items():
+            if standby is None:
+                continue
+            replica = standby.replica
+            connected = bool(replica and replica.connected and replica.source == self._address)
+            if not eligible(self._synchronous_mode, standby):
+                if connected:  # Otherwise it may just have restarted.
+                    seen.pop(name, None)
+            elif self._synchronous_mode == SynchronousMode.STRICT or (
+                connected and self._admits(standby)
+            ):
+                seen[name] = now
+        if self._synchronous_mode != SynchronousMode.STRICT:
+            seen = {
+                name: at
+                for name, at in seen.items()
+                if now - at <= scaled(ABSENT_MS[self._synchronous_mode])
+            }
+        if ack_count > 1 or not primary.waiting or primary.acknowledged != self._acknowledged[0]:
+            self._acknowledged = (primary.acknowledged, now)
+        if self._synchronous_mode == SynchronousMode.ON and now - self._acknowledged[1] >= scaled(
+            STALL_MS
+        ):
+            seen = {}
+        self._seen_ms, self._earlier = seen, primary.applied
+        return self.listed
+
+    def _admits(self, standby: ServerState) -> bool:
+        """The first standby must have caught up, or commits would wait until it has."""
+        if self._synchronous_mode == SynchronousMode.OFF or self._seen_ms:
+            return True
+        received = standby.history or History()
+        return standby.ack_active and bool(self._earlier) and received.contains(self._earlier)

@@ -1,0 +1,531 @@
+"""The PostgreSQL driver: prepares the server for its role, promotes it and demotes it.
+
+A server accepts writes only under a lease, and is dead before that lease ends (see guardian.py).
+Without a term it runs in recovery, even if it was primary before. Under a new term it leaves
+recovery once the lineage rules allow it and its effective settings have been read back.
+
+A server outlives its agent. The next agent reads the promotable members from the coordinator, and
+everything else from the server.
+"""
+
+import asyncio
+import logging
+import signal
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final, assert_never
+
+from coord.agent.databases.base import DatabaseDriver, retried
+from coord.agent.databases.bootstrap import Bootstrap
+from coord.agent.databases.checks.examination import Examination, with_set_aside
+from coord.agent.databases.lineage import continuity
+from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
+from coord.agent.databases.lineage.rules import Acks, PromotionStep
+from coord.agent.databases.lineage.tracker import LineageTracker
+from coord.agent.databases.postgres.archive.monitor import ArchiveMonitor
+from coord.agent.databases.postgres.checks import preflight
+from coord.agent.databases.postgres.checks.examination import Examiner
+from coord.agent.databases.postgres.config.settings import Postgres
+from coord.agent.databases.postgres.monitor import CYCLE_S, Context
+from coord.agent.databases.postgres.provisioning.clone import Cloner
+from coord.agent.databases.postgres.replication import eligibility
+from coord.agent.databases.postgres.replication.primary import PrimaryMonitor
+from coord.agent.databases.postgres.replication.promotion import await_promotion, exchange_wal
+from coord.agent.databases.postgres.replication.resumed_primary import ResumedPrimary
+from coord.agent.databases.postgres.replication.standby import StandbyMonitor
+from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
+from coord.agent.databases.postgres.server.health import HealthCheck, RecoveryProgress
+from coord.agent.databases.postgres.server.local import PID_FILE, Server
+from coord.agent.databases.postgres.server.program_copy import ProgramCopy
+from coord.agent.databases.postgres.server.session import SqlSession
+from coord.agent.databases.postgres.server.state import ServerState, read_final_state
+from coord.agent.databases.postgres.start.facts import OFFLINE_S, StartFacts
+from coord.agent.databases.postgres.start.rules import RULES, Step
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.replication.timeline import ControlFile
+from coord.agent.databases.settings import SynchronousMode
+from coord.agent.databases.start_plan import StartRunner
+from coord.agent.databases.storage.data_directory import POSTGRES, DataDirectoryLock
+from coord.agent.databases.storage.flags import Flag
+from coord.agent.databases.storage.volumes import Volumes
+from coord.agent.drivers.base import RetryLater, RoleContext
+from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.hooks import HookDriver
+from coord.agent.failsafe import FailsafeState
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.settings import Identity
+from coord.agent.supervisor.actions import RoleChange
+from coord.core.replication import Replication
+from coord.core.warnings import StatusWarning
+from coord.errors import CoordError, StorageError
+from coord.interfaces import Clock
+
+log = logging.getLogger("coord.agent")
+
+NO_DATA: Final = "it has no data yet"
+CHECKPOINT_S: Final = 60.0
+"""The limit for the checkpoint before a demotion."""
+
+
+class PostgresDriver(DatabaseDriver):
+    """See `base.DatabaseDriver`. Must be created in a running event loop."""
+
+    role_changes = frozenset(RoleChange)
+    role_specific_start = True
+
+    def __init__(
+        self,
+        identity: Identity,
+        settings: Postgres,
+        hooks: HookDriver,
+        processes: GuardianClient,
+        clock: Clock,
+    ) -> None:
+        """`hooks` run after the server has changed its role, for example to move an address."""
+        self._hooks = hooks
+        self._server = server = Server(settings, identity.id)
+        self._cloner = Cloner(server, identity.id, processes)
+        self._lock = DataDirectoryLock(settings.data, PID_FILE)
+        self._group_record = GroupRecord(identity, clock, self.session)
+        self.leaving = self._group_record.leaving
+        self.leaving.needs_standby = settings.synchronous_mode == SynchronousMode.STRICT
+        self.quorum_commit = bool(settings.synchronous_quorum)
+        self._lineage = LineageTracker(
+            identity, self._group_record, clock, settings, Acks.ALL, self._read_peer
+        )
+        self._context = Context(
+            identity,
+            server,
+            self._group_record,
+            self._lineage,
+            clock,
+            self.request_restart,
+            self.set_not_serving,
+        )
+        self._bootstrap = Bootstrap(settings, POSTGRES, clock, self.set_not_serving)
+        self._volumes = Volumes(server.directories, clock, server.space_needed)
+        self._archive = ArchiveMonitor(self._context)
+        self._health = HealthCheck(server, clock)
+        self._recovery = RecoveryProgress(settings.data)
+        self._programs = ProgramCopy(settings)
+        self._executable: Path | None = None
+        """What `prepare` has chosen for the next start."""
+        self._examiner = Examiner(server, self._programs)
+        self._runner = StartRunner(RULES)
+        self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
+        self._problem = ""
+        """Why the server could not be prepared or promoted."""
+        self._refusal = ""
+        """Why the last promotion was refused. It holds until the next comparison."""
+        self._must_compare = False
+        self._reload_due = False
+        """The server was taken over and not checked yet. Monitors need a login to reload it."""
+        self._resuming: asyncio.Task[None] | None = None
+        self._unadopted: ControlFile | None = None
+        """Data that no agent has run yet, until the group is known to have a database."""
+        with suppress(StorageError, OSError):  # `prepare` reports it.
+            self._unadopted = None if server.is_managed else server.control()
+
+    def use_failsafe(self, failsafe: FailsafeState) -> None:
+        self._group_record.failsafe = failsafe
+
+    async def _read_peer(self, address: str) -> History | None:
+        return await eligibility.read_peer(self._context, address)
+
+    # ---- status ----
+
+    @property
+    def problem(self) -> str:  # type: ignore[override]
+        running = self._monitor.problem if self._monitor else ""
+        stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
+        unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
+        problem = self._port_problem or self._problem or running or self._health.problem
+        return problem or self._volumes.problem or self._bootstrap.problem or unchecked
+
+    async def check(self) -> str:
+        failure = await self._health.run()
+        reload_due, self._reload_due = self._reload_due, False
+        if reload_due and (failure or self._health.warning):
+            try:
+                await self._context.write(self._server.reload_without_login)
+            except StorageError as error:
+                log.warning("cannot reload the server: %s", error.message)
+        return failure
+
+    def start_faults(self) -> Iterable[Finding]:
+        return preflight.start_faults(self._server.settings)
+
+    def replication(self) -> Replication | None:
+        status = self._monitor.replication if self._monitor else None
+        if status is None or self._health.recovering:
+            return None
+        return replace(status, detail=status.detail or str(self._health.warning or ""))
+
+    async def examine(self) -> Examination:
+        return await with_set_aside(await self._examiner.run(), self._server.settings, POSTGRES)
+
+    def failover_quorum(self) -> int:
+        return self._monitor.failover_quorum if isinstance(self._monitor, PrimaryMonitor) else 0
+
+    def is_replaceable(self) -> bool:
+        role = self._monitor
+        return isinstance(role, PrimaryMonitor) and role.is_replaceable and not self.not_serving
+
+    def warnings(self) -> tuple[StatusWarning, ...]:
+        own = self._monitor.warnings if isinstance(self._monitor, PrimaryMonitor) else ()
+        login = filter(None, [self._health.warning])
+        return (*login, *self._archive.warnings, *own, *self._volumes.warnings)
+
+    async def progress(self) -> int | None:
+        if self._monitor and self._monitor.progress is not None:
+            return self._monitor.progress
+        return self._unadopted.checkpoint if self._unadopted else self._bootstrap.progress
+
+    async def startup_progress(self) -> object:
+        self._recovery.advanced()
+        return self._recovery.steps
+
+    def command(self, role_context: RoleContext) -> tuple[str, ...]:
+        return self._server.command(self._executable)
+
+    def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
+        return self._hooks.cleanup_command(role_context)
+
+    # ---- before the server starts ----
+
+    async def prepare(self, role_context: RoleContext) -> None:
+        self._stop_resuming()
+        self.set_not_serving("")
+        # A primary that was stopped cleanly is compared under its next term, before it starts.
+        recovers = self._server.is_standby or (self._server.data / PID_FILE).exists()
+        self._must_compare = not role_context.term and recovers and self._server.is_managed
+        if self._monitor:
+            self._monitor.stop()
+            self._monitor.replication = None
+        self._archive.stop()
+        self._health = HealthCheck(self._server, self._context.clock)
+        await self._server.disconnect()
+        await self._context.write(lambda: None)  # A cancelled job may still be writing.
+        self._lock.acquire()
+        self._reload_due = False
+        await self._require_port(self._server.settings)
+        try:
+            await self._cloner.recover()
+            await self._archive.note_stop()
+            facts = StartFacts(self._context, role_context, self._monitor)
+            with retried():
+                await self._runner.attempt(facts.read, partial(self._run_step, facts))
+        except StorageError as error:
+            self._problem = error.message
+            raise RetryLater(error.message) from None
+        self._executable = await asyncio.to_thread(self._programs.renew)
+        self._problem = ""
+        await self._require_port(self._server.settings)  # A clone may have taken hours.
+
+    async def _run_step(self, facts: StartFacts, step: Step) -> None:
+        server, cloner, role_context = self._server, self._cloner, facts.role_context
+        match step:
+            case Step.READ_RECORD:
+                await self._read_record(facts)
+            case Step.INSTALL:
+                await self._finish_creation(facts.group_state.data)
+            case Step.VALIDATE:
+                await server.validate()
+            case Step.CHECK_OTHERS:
+                if reason := await self._lineage.creation_objection():
+                    raise StorageError(reason)
+            case Step.CREATE:
+                self._problem = ""
+                with self._bootstrap.attempt():
+                    facts.claim = ((await cloner.create()).data, History())
+            case Step.COMPARE:
+                own = facts.replayed()
+                await self._require_promotable(role_context, own, facts.group_state)
+                facts.claim = (facts.control.data, own)
+            case Step.REPORT_EMPTY:
+                self._problem = NO_DATA if facts.group_state.data else ""
+            case Step.MARK_DIVERGED:
+                await self._mark(Flag.REWIND)
+            case Step.KEEP_WAL:
+                await self._keep_wal(facts)
+            case Step.CLONE:
+                await self._clone(facts.upstream, self._problem, expendable=False)
+            case Step.RECLONE:
+                repair = facts.repair
+                expendable = repair.expendable and not repair.diverged
+                await self._clone(facts.upstream, repair.reason, expendable=expendable)
+            case Step.REWIND:
+                log.info("rewinding to the data of %s", facts.upstream)
+                self._lineage.reset()
+                await cloner.rewind(facts.upstream, expendable=facts.repair.expendable)
+            case Step.FOLLOW:
+                self._lineage.reset()
+                await self._mark(Flag.STANDBY)
+            case Step.START_AGAIN:
+                assert isinstance(self._monitor, PrimaryMonitor)
+                await self._monitor.write_settings()
+            case Step.START_PRIMARY:
+                await self._start_primary(facts)
+            case Step.START_CANDIDATE:
+                await self._start_standby("", candidate=True)
+            case Step.START_STANDBY:
+                if facts.kept_wal:
+                    await self._archive.note_rejoin()
+                await self._start_standby(facts.upstream)
+            case Step.WAIT_FOR_SOURCE:
+                raise RetryLater(f"no primary to copy from: {facts.source_problem}")
+            case Step.WAIT_UNCHANGED:
+                self._problem = ""
+                raise RetryLater("this database is left unchanged until its group has a primary")
+            case Step.REFUSE_EMPTY:
+                raise StorageError(
+                    f"{server.data} is empty, but group {role_context.group} has a database: only "
+                    f"a member with a copy can be primary. If all copies are lost, delete the "
+                    f"group and create it again"
+                )
+            case Step.REFUSE_FOREIGN:
+                raise StorageError(facts.foreign)
+            case Step.REFUSE_RESTORE:
+                raise StorageError(
+                    f"a restored backup separates {server.data} from the primary's data, so it may "
+                    f"have commits that the primary lacks. To replace it with a clone of the "
+                    f"primary: coord-agent reinit. To continue with these data instead, stop all "
+                    f"agents, delete the group, create it again, and start this agent first"
+                )
+            case _:
+                assert_never(step)
+
+    async def _mark(self, flag: Flag, *, on: bool = True) -> None:
+        await self._context.write(partial(self._server.mark, flag, on=on))
+
+    async def _read_record(self, facts: StartFacts) -> None:
+        if facts.role_context.term:
+            facts.group_state = await self._group_record.read()
+        else:
+            with suppress(CoordError, TimeoutError):
+                async with asyncio.timeout(OFFLINE_S):
+                    facts.group_state = await self._group_record.read()
+        if facts.group_state.data:
+            self._note_group_has_data()
+
+    def _note_group_has_data(self) -> None:
+        self._unadopted = None
+        self._bootstrap.end()
+
+    async def _finish_creation(self, identifier: str) -> None:
+        self._bootstrap.end()
+        if not (self._server.data / "PG_VERSION").exists():
+            continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
+        await self._cloner.finish_creation(identifier)
+
+    async def _keep_wal(self, facts: StartFacts) -> None:
+        self._note_group_has_data()
+        if facts.reinit:
+            self._problem = "coord-agent reinit was requested"
+        elif self._server.control() is None:
+            self._problem = NO_DATA
+        else:
+            self._problem = f"it does not have the data of {facts.upstream} yet"
+        await self._archive.keep(facts.upstream)
+        facts.kept_wal = True
+
+    async def _clone(self, source: str, reason: str, *, expendable: bool) -> None:
+        log.info("cloning the data of %s: %s", source, reason)
+        self._lineage.reset()
+        await self._cloner.clone(source, reason=reason, expendable=expendable)
+
+    async def _start_primary(self, facts: StartFacts) -> None:
+        identifier, own = facts.claim or (facts.control.data, facts.checkpointed())
+        primary = PrimaryMonitor(self._context, facts.role_context)
+        await primary.claim(facts.group_state, identifier, own)
+        await self._finish_creation(identifier)
+        if self._server.is_standby:  # Archive recovery ends by itself, on a new timeline.
+            await self._mark(Flag.RECOVERY)
+            await self._mark(Flag.STANDBY, on=False)
+        await primary.write_settings()
+        self._monitor = primary
+
+    async def _start_standby(self, address: str, *, candidate: bool = False) -> None:
+        if not self._server.is_standby:
+            # In this order: afterwards only the first shows that the server was writable.
+            await self._mark(Flag.REWIND)
+            await self._mark(Flag.STANDBY)
+        standby = self._monitor = self._new_standby_monitor()
+        await standby.write_settings(address)
+        standby.candidate = candidate
+        standby.problem, self._refusal = "" if candidate else self._refusal, ""
+        standby.start()
+
+    def _new_standby_monitor(self) -> StandbyMonitor:
+        self._archive.start()
+        return StandbyMonitor(self._context, self._archive.releasable)
+
+    # ---- a server that the previous agent started ----
+
+    def resume(self, role_context: RoleContext) -> None:
+        self._lock.resume()
+        self._reload_due = True
+        PostgresSessions(self._server, self._context.clock).restore()
+        self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
+        if not role_context.term:
+            self._monitor = self._new_standby_monitor()
+            self._monitor.start()
+        elif not self._server.is_standby:
+            if self._group_record.failsafe.enabled:
+                self._monitor = ResumedPrimary(self._context)
+                self._monitor.start()
+            self._resuming = asyncio.create_task(self._resume_primary(role_context))
+
+    async def _resume_primary(self, role_context: RoleContext) -> None:
+        while True:
+            if self._group_record.failsafe.offline:
+                await asyncio.sleep(CYCLE_S)
+                continue
+            try:
+                return await self._open(role_context)
+            except (CoordError, OSError) as error:
+                log.warning("cannot take over the running primary yet: %s", error)
+                await asyncio.sleep(CYCLE_S)
+
+    def _stop_resuming(self) -> None:
+        if self._resuming is not None:
+            self._resuming.cancel()
+            self._resuming = None
+
+    # ---- role changes ----
+
+    async def change_role(self, change: RoleChange, role_context: RoleContext) -> None:
+        self._stop_resuming()
+        server = self._server
+        if change == RoleChange.PROMOTE:
+            await self._open(role_context)
+            if server.marked(Flag.FIRST_SQL) and server.settings.first_sql:
+                await server.query(server.settings.first_sql.read_text())
+                server.mark(Flag.FIRST_SQL, on=False)
+        elif change == RoleChange.DEMOTE:
+            await self._demote()
+            self._archive.limit_shutdown()
+        elif isinstance(self._monitor, StandbyMonitor):
+            # The owner may refuse to open. The monitor redirects an adopted standby once it has.
+            other = role_context.primary not in ("", role_context.member)
+            if other and not server.keeps_upstream:
+                with retried():
+                    await self._monitor.follow(role_context.primary_address)
+        if change in self._hooks.role_changes:
+            await self._hooks.change_role(change, role_context)
+
+    async def prepare_move(self) -> None:
+        monitor = self._monitor
+        if isinstance(monitor, PrimaryMonitor) and not self._volumes.problem:
+            sessions = PostgresSessions(self._server, self._context.clock)
+            _, self._overdue = await asyncio.gather(
+                monitor.checkpoint(), sessions.wait_for_transactions(self.lease_tracker)
+            )
+            await monitor.checkpoint()  # For what was changed during the first, which may be long.
+
+    async def close_sessions(self) -> None:
+        overdue, self._overdue = self._overdue, frozenset()
+        await PostgresSessions(self._server, self._context.clock).close(overdue)
+
+    async def _demote(self) -> None:
+        """Prepares the primary for shutdown. The supervisor stops the server afterwards."""
+        server = self._server
+        if not isinstance(self._monitor, PrimaryMonitor):
+            return
+        if self._volumes.problem and server.settings.synchronous_mode != SynchronousMode.OFF:
+            # There is no space for a checkpoint, and the standbys have every acknowledged commit.
+            server.signal(signal.SIGQUIT)
+            return
+        # So that the shutdown checkpoint has little to write. Without routers, clients are still
+        # served meanwhile. With routers, `prepare_move` has done most of it.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CHECKPOINT_S):
+                await self._monitor.checkpoint()
+        self._monitor.expect_shutdown()
+
+    async def _open(self, role_context: RoleContext) -> None:
+        """Returns when the server accepts writes and is monitored as the primary."""
+        monitor, self._must_compare = self._monitor, False
+        with retried():
+            if isinstance(monitor, StandbyMonitor):
+                monitor.candidate = True
+                state = await read_final_state(monitor.session)
+                if not state.in_recovery:
+                    monitor.fence()
+                    raise RetryLater(monitor.problem)
+            else:
+                with closing(SqlSession(self._server)) as session:
+                    state = await read_final_state(session)
+            primary = (
+                monitor
+                if isinstance(monitor, PrimaryMonitor)
+                else await self._claim(role_context, state)
+            )
+            if monitor is not None:
+                monitor.stop()
+            self._monitor = primary
+            if state.in_recovery:
+                await primary.apply_settings()
+                await self._server.query("SELECT pg_promote(false)")
+        if state.in_recovery:
+            with closing(SqlSession(self._server)) as session:
+                await await_promotion(self._context, session)
+        await self._mark(Flag.REWIND, on=False)
+        await self._mark(Flag.CLONE, on=False)
+        self._cloner.directory.cancel_reinit()
+        await self._archive.start_primary()
+        with retried():
+            await primary.start(promoted=state.in_recovery)
+
+    async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
+        group_state, control = await self._group_record.read(), self._server.require_control()
+        complete: set[str] = set()
+        succeeds = group_state.record.primary != role_context.member
+        if group_state.record.slack and succeeds and isinstance(self._monitor, StandbyMonitor):
+            state, complete = await exchange_wal(
+                self._context, self._monitor, state, role_context.term
+            )
+        own = (
+            group_state.record.confirmed
+            if state.stored.contains(group_state.record.confirmed)
+            else History()
+        )
+        # A writable server that the previous agent recorded has passed the checks.
+        if state.in_recovery or succeeds:
+            await self._require_promotable(role_context, state.stored, group_state)
+        if state.in_recovery:
+            own |= state.applied  # Not `stored`, which may end inside a record.
+        primary = PrimaryMonitor(self._context, role_context)
+        await primary.claim(
+            group_state, control.data, own, runs=not state.in_recovery, complete=complete
+        )
+        return primary
+
+    async def _require_promotable(
+        self, role_context: RoleContext, own: History, group_state: GroupState
+    ) -> None:
+        self._problem = self._refusal = await self._objection(role_context, own, group_state)
+        if isinstance(self._monitor, StandbyMonitor):
+            self._monitor.problem = ""
+        if self._problem:
+            raise RetryLater(self._problem)
+
+    async def _objection(
+        self, role_context: RoleContext, own: History, group_state: GroupState
+    ) -> str:
+        if reason := eligibility.check_system_identifier(self._context, group_state):
+            return reason
+        if eligibility.is_approved_upgrade(self._server, group_state):
+            return ""
+        reason = eligibility.manual_promotion_reason(self._context, group_state)
+        if reason and not group_state.is_forced(role_context.term):
+            return reason
+        decision = await self._lineage.promotion(own, role_context.term)
+        if decision.action is PromotionStep.FETCH:
+            if not group_state.is_forced(role_context.term):
+                return f"it cannot fetch its missing WAL; promote {decision.source}"
+            log.warning("promoted by an operator, although %s", decision.reason)
+        return decision.reason if decision.action is PromotionStep.WAIT else ""

@@ -1,0 +1,85 @@
+"""The base class and shared context of the primary's and the standby's monitors."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Final
+
+from coord.agent.databases.lineage.group_record import GroupRecord
+from coord.agent.databases.lineage.tracker import LineageTracker
+from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.postgres.server.session import SqlSession
+from coord.agent.settings import Identity
+from coord.core.replication import Replication
+from coord.errors import CoordError
+from coord.interfaces import Clock
+from coord.system.timeouts import scaled
+
+log = logging.getLogger("coord.agent")
+
+CYCLE_S: Final = 0.5
+CYCLE_TIMEOUT_S: Final = 10.0
+FAILURES_BEFORE_WARNING: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """The parts of the driver that outlive a change of role."""
+
+    identity: Identity
+    server: Server
+    group_record: GroupRecord
+    lineage: LineageTracker
+    clock: Clock
+    restart: Callable[[str], None]
+    set_not_serving: Callable[[str], None]
+    _writer: ThreadPoolExecutor = field(default_factory=lambda: ThreadPoolExecutor(1))
+
+    async def write(self, change: Callable[[], None]) -> None:
+        """Changes files in the order of the calls, in a thread: fsync must not delay heartbeats."""
+        await asyncio.get_running_loop().run_in_executor(self._writer, change)
+
+    async def other_members(self) -> list[str]:
+        members = await self.group_record.client.members(self.identity.group)
+        return [one.member for one in members if one.member != self.identity.id]
+
+
+class Monitor:
+    """Periodic jobs. Each has its own task, so that one that waits delays no other."""
+
+    def __init__(self) -> None:
+        self.problem = ""
+        self.progress: int | None = None
+        self.replication: Replication | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self._sessions: list[SqlSession] = []
+
+    def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        self._tasks.clear()
+        for session in self._sessions:
+            session.close()
+
+    def _repeat(self, name: str, job: Callable[[], Awaitable[float | None]]) -> None:
+        """A job may return the seconds until its next run."""
+        self._tasks.append(asyncio.create_task(_run(name, job)))
+
+
+async def _run(name: str, job: Callable[[], Awaitable[float | None]]) -> None:
+    failures = 0
+    while True:
+        delay = None
+        try:
+            async with asyncio.timeout(scaled(CYCLE_TIMEOUT_S)):
+                delay = await job()
+            failures = 0
+        except (CoordError, OSError) as error:
+            failures += 1
+            level = logging.WARNING if failures == FAILURES_BEFORE_WARNING else logging.DEBUG
+            log.log(level, "cannot %s: %s", name, str(error) or "timed out")
+        except Exception:
+            log.exception("unexpected exception while trying to %s", name)
+        await asyncio.sleep(scaled(delay or CYCLE_S))

@@ -1,0 +1,1 @@
+"""Creates, clones, restores and rewinds a data directory. Start with `clone`."""

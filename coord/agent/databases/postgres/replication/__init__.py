@@ -1,0 +1,1 @@
+"""Runs the server as a `primary` or a `standby`, and prepares its `promotion`."""

@@ -1,0 +1,116 @@
+"""Brings a candidate up to date, waits for its promotion, and ends the queries that hold it up.
+
+pg_promote() itself ends a pause of replay and recovery_min_apply_delay. It does not end the wait
+for conflicting queries, which has no limit with max_standby_streaming_delay = -1.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+from coord.agent.databases.lineage.rules import PromotionStep
+from coord.agent.databases.postgres.monitor import Context
+from coord.agent.databases.postgres.replication.eligibility import read_peer
+from coord.agent.databases.postgres.replication.standby import StandbyMonitor
+from coord.agent.databases.postgres.server.health import RecoveryProgress
+from coord.agent.databases.postgres.server.session import SqlSession
+from coord.agent.databases.postgres.server.state import CONFLICTS, ServerState, read_state
+from coord.agent.databases.replication.history import History
+from coord.agent.databases.replication.stalls import PROMOTION_STALL_MS
+from coord.errors import CoordError, Unavailable
+from coord.system.timeouts import scaled
+
+log = logging.getLogger("coord.agent")
+
+STALLED_MS: Final = 60_000
+"""The limit if no other member can take over."""
+SAMPLE_MS: Final = 500
+QUERY_S: Final = 2.0
+POLL_S: Final = 0.01
+EXCHANGE_POLL_S: Final = 0.1
+PROGRESS: Final = """
+SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text,
+    (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup')"""
+END_TRANSACTIONS: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+    AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')
+    AND coalesce(xact_start, '-infinity') < clock_timestamp() - interval '200 ms'"""
+"""The server does not tell which transactions conflict. Short ones, such as the agents' own, end by
+themselves."""
+
+
+async def exchange_wal(
+    context: Context, standby: StandbyMonitor, state: ServerState, term: int
+) -> tuple[ServerState, set[str]]:
+    """For the successor of a quorum: fetches what it lacks. Returns its new state, and the members
+    that have all of it, one of which can take over if this promotion fails."""
+    tracker = context.lineage
+    decision = await tracker.promotion(state.stored, term)
+    if decision.action is PromotionStep.WAIT:
+        return state, set()
+    if decision.source and (target := tracker.peers[decision.source]):
+        log.info("fetching missing WAL: %s", decision.reason)
+        await standby.follow(tracker.addresses[decision.source])
+        state = await _receive(context, standby.session, target)
+        await standby.follow("")
+    answers = {member: has for member, has in tracker.peers.items() if has}
+    with suppress(CoordError, TimeoutError):
+        async with asyncio.timeout(scaled(QUERY_S)):  # They already stream from the new owner.
+            while answers and not any(has.contains(state.stored) for has in answers.values()):
+                await asyncio.sleep(EXCHANGE_POLL_S)
+                for member in answers:
+                    answers[member] = (
+                        await read_peer(context, tracker.addresses[member]) or History()
+                    )
+    return state, {member for member, has in answers.items() if has.contains(state.stored)}
+
+
+async def _receive(context: Context, session: SqlSession, target: History) -> ServerState:
+    """Until it has `target`, or stalls. A server streams only once it has replayed its own WAL."""
+    now, last = context.clock.node_ms, None
+    await session.query("SELECT pg_wal_replay_resume()")
+    while not (state := await read_state(session)).stored.contains(target):
+        if (position := (state.stored_lsn, state.applied_lsn)) != last:
+            last, advanced_ms = position, now()
+        elif now() - advanced_ms > scaled(PROMOTION_STALL_MS):
+            break
+        elif state.wait_event in CONFLICTS:
+            await session.query(END_TRANSACTIONS)
+        await asyncio.sleep(EXCHANGE_POLL_S)
+    return state
+
+
+async def await_promotion(context: Context, session: SqlSession) -> None:
+    """Replay of the remaining WAL may take any time, as long as it advances."""
+    server, now = context.server, context.clock.node_ms
+    recovery, last = RecoveryProgress(server.data), None
+    advanced_ms = sampled_ms = now()
+    while True:
+        position, wait_event = last, None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(scaled(QUERY_S)):
+                ((in_recovery, position, wait_event),) = await session.query(PROGRESS)
+            if not in_recovery:
+                return
+        if position != last:
+            if last is not None:
+                context.set_not_serving("it is replaying the WAL that it has received")
+            last, advanced_ms = position, now()
+        elif wait_event in CONFLICTS and (ended := await server.query(END_TRANSACTIONS)):
+            log.warning("a query blocks the promotion; ended %d session(s)", len(ended))
+        elif now() >= sampled_ms + SAMPLE_MS:
+            sampled_ms = now()
+            if await asyncio.to_thread(recovery.advanced):  # One record can be much work.
+                advanced_ms = now()
+            await _limit_stall(context, now() - advanced_ms, wait_event)
+        await asyncio.sleep(POLL_S)
+
+
+async def _limit_stall(context: Context, stalled_ms: int, wait_event: str | None) -> None:
+    if stalled_ms < scaled(PROMOTION_STALL_MS):
+        return
+    if stalled_ms >= scaled(STALLED_MS) or await context.group_record.leaves_to_successor():
+        cause = "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
+        raise Unavailable(f"the promotion made no progress for {stalled_ms // 1000} s; {cause}")

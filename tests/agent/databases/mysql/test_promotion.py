@@ -1,0 +1,61 @@
+"""What a promotion does to clients and to a delay, in states that a real server rarely shows."""
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from coord.agent.databases.lineage.rules import PromotionDecision, PromotionStep
+from coord.agent.databases.mysql.replication import promotion
+from coord.agent.databases.mysql.replication.context import Context
+from coord.agent.databases.mysql.server.state import ReplicaStatus, ServerState
+from coord.agent.databases.replication.history import History
+from coord.agent.drivers.base import RetryLater
+
+RECEIVED = History.mariadb("0-1-9")
+SESSIONS = [
+    {"Id": 1, "User": "system user", "Time": 5, "Command": "Slave_worker", "State": "Update"},
+    {"Id": 2, "User": "coord", "Time": 5, "Command": "Query", "State": "starting"},
+    {"Id": 3, "User": "shop", "Time": 0, "Command": "Sleep", "State": ""},
+    {"Id": 4, "User": "coord", "Time": 5, "Command": "Sleep", "State": ""},
+    {"Id": 5, "User": "coord", "Time": 0, "Command": "Sleep", "State": ""},
+]
+
+
+def state(applied, **fields):
+    return ServerState(applied=History.mariadb(f"0-1-{applied}"), history=RECEIVED, **fields)
+
+
+@pytest.mark.parametrize(
+    ("positions", "killed"),
+    [([1, 2, 3], set()), ([9, 9, 9], set()), ([1, 1, 1], {"KILL 3", "KILL 4"})],
+    ids=["advancing", "complete", "stalled"],
+)
+async def test_row_waits_disconnect_only_clients_and_only_if_replay_stalls(
+    monkeypatch, positions, killed
+):
+    monkeypatch.setattr(promotion, "LOCK_CHECK_S", 0)
+    samples = [(SESSIONS, [{"Value": "1"}])] * len(positions)
+    server = SimpleNamespace(
+        settings=SimpleNamespace(role="coord"),
+        query_each=AsyncMock(side_effect=[*samples, asyncio.CancelledError]),
+        query=AsyncMock(),
+    )
+    control = SimpleNamespace(server=server, read=AsyncMock(side_effect=map(state, positions)))
+    with suppress(asyncio.CancelledError):
+        await promotion.release_locks(control)
+    assert {call.args[0] for call in server.query.await_args_list} == killed
+
+
+async def test_a_delayed_copy_that_is_refused_keeps_its_delay():
+    context = Mock(control=AsyncMock(), tracker=AsyncMock(verified=True))
+    context.control.read.return_value = state(1, replica=ReplicaStatus({"SQL_Delay": 3600}))
+    context.tracker.promotion.return_value = PromotionDecision(PromotionStep.WAIT, "it is stale")
+    context.refuse = lambda reason: Context.refuse(context, reason)
+    with pytest.raises(RetryLater, match="it is stale"):
+        await promotion.catch_up(context, 2)
+    context.control.end_delay.assert_not_awaited()
+    context.control.drain.assert_not_awaited()
+    assert context.tracker.promotion.await_args.args[0] == RECEIVED
