@@ -8,7 +8,7 @@ out, so a failover does not need to reach the failed primary.
         if member.is_primary(): ...
 
 docs/development/architecture.md shows the layers. Read `core` for the nodes' half of the guarantee,
-and `client/session.py` for the member's half.
+and `client/lease/tracker.py` for the member's half.
 """
 
 from importlib import import_module

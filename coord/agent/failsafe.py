@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from coord.client.failsafe.tracker import FailsafeView
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import Primary
-from coord.client.session import LeaseTracker
 from coord.interfaces import Clock
 
 PRIMARY_KEYS = ("member", "address", "term", "slot")

@@ -19,10 +19,10 @@ from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor.actions import Action, Grant, SetKillDeadline, Start, Stop
 from coord.agent.supervisor.machine import Rules, Supervisor
 from coord.client import aio, records
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
-from coord.client.session import LeaseTracker
 from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE

@@ -8,7 +8,7 @@ closed: without an acknowledgement it is not primary.
 A broken connection or a cluster without a leader does not demote the member, because neither allows
 another member to take over. Only lease expiry does, so a member survives any shorter outage.
 
-Read `session.py` first. It holds the lease rules and does no I/O, so the simulator runs the same
+Read `lease/tracker.py` first. It has the lease rules, without I/O, so the simulator runs the same
 code. The other modules, by job:
 
 - The public classes: `aio` has the member, `discovery` the read-only client and `sync` the blocking
@@ -31,5 +31,5 @@ from coord.system.imports import import_on_use
 # on its first import, which the modules of this package do after this line.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-# `channel` and `company` are old paths: see `coord.compat`.
-import_on_use(globals(), "aio", "channel", "company", "witness")
+# `channel`, `company` and `session` are old paths: see `coord.compat`.
+import_on_use(globals(), "aio", "channel", "company", "session", "witness")

@@ -14,6 +14,7 @@ from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
+from coord.client.lease.tracker import UNCONFIRMED_MAX, LeaseTracker
 from coord.client.member.joining import closed_error
 from coord.client.member.registration import Registration
 from coord.client.member.runner import SessionRunner
@@ -23,7 +24,6 @@ from coord.client.member.work import Work, WorkRunner
 from coord.client.records import HEALTH, ConnectionStatus, Grant, Health, Primary
 from coord.client.runtime import fork
 from coord.client.runtime.loop_binding import LoopBinding
-from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory

@@ -23,9 +23,9 @@ from coord.client.callbacks.blocking_calls import (
 )
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.libraries import package_of
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
-from coord.client.session import LeaseTracker
 from coord.client.transport.channel import Tls, Token
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication

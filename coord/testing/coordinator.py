@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.session import STOP_TIMEOUT_MS
+from coord.client.lease.tracker import STOP_TIMEOUT_MS
 from coord.client.transport.stream import OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.core.spec import UINT32_MAX
 from coord.interfaces import Clock, RandomSource

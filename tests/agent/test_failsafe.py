@@ -11,7 +11,7 @@ import pytest
 
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
-from coord.client.failsafe.links import GrpcLinks
+from coord.client.transport.failsafe_links import GrpcLinks
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
 from coord.system import SystemRandomSource

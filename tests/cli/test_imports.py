@@ -45,7 +45,7 @@ def test_status_loads_neither_the_state_machine_nor_the_sdk(node):
     assert not loaded & {
         "coord.core.state",
         "coord.core.commands",
-        "coord.client.session",
+        "coord.client.lease.tracker",
         "coord.cli.commands.backup",
         "cryptography",
     }

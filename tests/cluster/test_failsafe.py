@@ -14,7 +14,7 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, failsafe_pb2, failsafe_pb2_grpc
-from coord.client.failsafe.links import CHANNEL_OPTIONS
+from coord.client.transport.failsafe_links import CHANNEL_OPTIONS
 from coord.daemon.local import LOOPBACK, LocalCluster, spawn
 from coord.errors import Unavailable
 from tests.support.cluster.failsafe import SERVICE, admin, group, read_group, set_limit, until_ready

@@ -22,7 +22,7 @@ SMOKE_FILES = {
         "agent/test_agent.py",
         "agent/test_example.py",
         "cli/test_walkthrough.py",
-        "client/test_no_two_primaries.py",
+        "client/lease/test_no_two_primaries.py",
         "cluster/test_lock_groups.py",
         "cluster/test_member_lifecycle.py",
         "cluster/test_nodes.py",

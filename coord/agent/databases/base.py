@@ -12,7 +12,7 @@ from coord.agent.databases.settings import Database
 from coord.agent.drivers.base import Driver, RetryLater
 from coord.agent.drivers.findings import Finding
 from coord.agent.failsafe import FailsafeState
-from coord.client.session import LeaseTracker
+from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
 from coord.errors import OutcomeUnknown, Unavailable

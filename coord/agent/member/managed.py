@@ -41,8 +41,8 @@ from coord.agent.supervisor.actions import (
 from coord.agent.supervisor.machine import ADDRESS_CHECK, CheckRule, Phase, Rules, Supervisor
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.agent.virtual_ip.plan import AddressPlan
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
-from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.core.replication import COMMITS_WAIT, ReplicationState
 from coord.interfaces import Clock, MemberMs

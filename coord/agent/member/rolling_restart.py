@@ -12,7 +12,7 @@ from typing import Any, Final
 from coord.agent.databases.replication.leaving import LeavingStandby
 from coord.agent.supervisor.actions import Apply
 from coord.agent.supervisor.machine import Phase, Supervisor
-from coord.client.session import LeaseTracker
+from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import shorten
 from coord.core.restarts import RestartNotice, RestartStatus
 from coord.interfaces import Clock

@@ -16,8 +16,8 @@ from coord.agent.supervisor.actions import Apply, Grant
 from coord.agent.supervisor.machine import Supervisor
 from coord.client import aio, records
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill
-from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
 from coord.core.replication import shorten
 from coord.errors import (

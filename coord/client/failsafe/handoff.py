@@ -3,8 +3,8 @@
 from dataclasses import asdict, dataclass
 from typing import Any, Self
 
-from coord.client.failsafe.links import Endpoint
 from coord.client.failsafe.tracker import FailsafeListener, FailsafeView, Peer
+from coord.client.transport.failsafe_links import Endpoint
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 Terms belong to the session, not to the process, and both processes read the same clock. So a
 supervisor that holds the `SessionHandoff` and knows that the previous process has exited may let a
-new process continue under the same terms. The rules of `session.py` hold across the handoff:
+new process continue under the same terms. The rules of `lease/tracker.py` hold across the handoff:
 
 - The lease deadline is unchanged: a handoff never extends it.
 - Heartbeat sequence numbers never repeat: each process uses its own range, called an era.
@@ -16,8 +16,8 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Self, TypeAlias
 
 from coord.client.failsafe.handoff import FailsafeHandoff
-from coord.client.failsafe.links import Endpoint
-from coord.client.session import Action, Authority, LeaseTracker, Promote
+from coord.client.lease.tracker import Action, Authority, LeaseTracker, Promote
+from coord.client.transport.failsafe_links import Endpoint
 from coord.interfaces import MemberMs
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]

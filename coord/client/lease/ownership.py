@@ -2,7 +2,7 @@
 
 import os
 
-from coord.client.session import Authority, LeaseTracker
+from coord.client.lease.tracker import Authority, LeaseTracker
 from coord.interfaces import Clock, MemberMs
 from coord.system.host_clock import PauseMeter
 

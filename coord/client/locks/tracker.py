@@ -8,7 +8,7 @@ the renewed lease.
 from collections.abc import Mapping
 from typing import Any
 
-from coord.client.session import Action, LeaseTracker
+from coord.client.lease.tracker import Action, LeaseTracker
 from coord.interfaces import MemberMs
 
 OUTAGE_CAUSES = ("expired", "restored", "ended", "unknown")

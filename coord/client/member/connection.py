@@ -3,8 +3,8 @@
 from asyncio.tasks import sleep
 from collections.abc import Callable
 
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import ConnectionStatus
-from coord.client.session import LeaseTracker
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Rejected
 from coord.system.logqueue import sdk_logger

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext
 
 from coord.api.v1 import member_pb2
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member.withdrawal import Withdrawal, cannot_wait
 from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.session import LeaseTracker
 from coord.core.state import ROUTED_SLOT
 from coord.interfaces import Clock
 

@@ -5,8 +5,8 @@ from functools import partial
 from itertools import groupby
 
 from coord.api.v1 import member_pb2
+from coord.client.lease.tracker import LeaseTracker, SendClose, SendReleased
 from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.session import LeaseTracker, SendClose, SendReleased
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.interfaces import Clock, MemberMs
 

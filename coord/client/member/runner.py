@@ -3,7 +3,7 @@
 The runner passes the coordinator's messages to the tracker and executes the resulting actions in
 order. It makes no decisions about ownership. It runs in one event loop. Opening sessions is left to
 `joining`, sending releases to `releases`, whether the member serves to `serving`, and the links
-between members to `failsafe.runner`.
+between members to `failsafe_runner`.
 """
 
 import asyncio
@@ -19,29 +19,13 @@ from coord.client.callbacks.overdue import OverdueCheck
 from coord.client.callbacks.sequencer import Callback, Callbacks
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
-from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
-from coord.client.lease.blocked_loop import LeaseKeeper
+from coord.client.interruptions.blocked_loop import ThreadRenewer
+from coord.client.interruptions.pauses import PauseMonitor
+from coord.client.interruptions.stalls import StallMonitor
 from coord.client.lease.handoff import HandoffTracker
 from coord.client.lease.ownership import Ownership
-from coord.client.lease.pauses import PauseMonitor
-from coord.client.lease.stalls import StallMonitor
-from coord.client.member import drill
-from coord.client.member.backoff import PromotionBackoff
-from coord.client.member.connection import ConnectionMonitor
-from coord.client.member.diagnostics import DiagnosticsSender
-from coord.client.member.handover import Handover
-from coord.client.member.joining import Joiner, closed_error
-from coord.client.member.losses import LossReporter
-from coord.client.member.registration import Registration
-from coord.client.member.releases import ReleaseSender
-from coord.client.member.serving import ServingReporter
-from coord.client.member.slots import SlotCount
-from coord.client.member.withdrawal import Withdrawal
-from coord.client.records import HEALTH, Grant, Primary
-from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.runtime.timers import DeadlineTimer, lateness_meter
-from coord.client.session import (
+from coord.client.lease.tracker import (
     Action,
     Demote,
     LeaseTracker,
@@ -54,6 +38,22 @@ from coord.client.session import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.member import drill
+from coord.client.member.backoff import PromotionBackoff
+from coord.client.member.connection import ConnectionMonitor
+from coord.client.member.diagnostics import DiagnosticsSender
+from coord.client.member.failsafe_runner import FailsafeRunner
+from coord.client.member.handover import Handover
+from coord.client.member.joining import Joiner, closed_error
+from coord.client.member.losses import LossReporter
+from coord.client.member.registration import Registration
+from coord.client.member.releases import ReleaseSender
+from coord.client.member.serving import ServingReporter
+from coord.client.member.slots import SlotCount
+from coord.client.member.withdrawal import Withdrawal
+from coord.client.records import HEALTH, Grant, Primary
+from coord.client.runtime.change_signal import ChangeSignal
+from coord.client.runtime.timers import DeadlineTimer, lateness_meter
 from coord.client.transport.blocking import BlockingCaller
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.client.transport.stream import StreamFactory
@@ -179,7 +179,7 @@ class SessionRunner:
         self._pauses = PauseMonitor(self._name, pool.clock, self.ownership, self.expedite_heartbeat)
         self.stop_at_ms = self._stalls.stop_at_ms
         self._lateness = lateness_meter(pool.clock)
-        self._keeper = LeaseKeeper(
+        self._renewer = ThreadRenewer(
             self._name,
             tracker,
             pool,
@@ -289,7 +289,7 @@ class SessionRunner:
         self._joiner.cancel_timer()
         self._releases.cancel_timer()
         self._losses.close()
-        self._keeper.stop()
+        self._renewer.stop()
         self._pauses.close()
         self.serving.close()
         self.handover.close()
@@ -435,7 +435,7 @@ class SessionRunner:
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     if self._stalls.shares_loop and self._pool.makes_calls:
-                        self._keeper.start()
+                        self._renewer.start()
                     self.callbacks.promote(self._grant(slot, term))
                     self.serving.promoted(slot, term)
                     self.changes.notify()
@@ -515,7 +515,7 @@ class SessionRunner:
     def _stopped(self, grant: Grant) -> None:
         self._run_actions(self.tracker.stopped(self._now(), grant.slot, grant.term))
         if not self._owned() and not self.tracker.stopping:
-            self._keeper.stop()
+            self._renewer.stop()
         self.changes.notify()
 
     def _work_failed(self, grant: Grant, reason: str) -> None:

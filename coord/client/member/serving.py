@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from coord.client.session import Action, LeaseTracker
+from coord.client.lease.tracker import Action, LeaseTracker
 from coord.interfaces import Clock
 
 PRESUMED_MS = 10_000

@@ -11,8 +11,8 @@ from contextvars import Context
 
 from coord.api.v1 import member_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.runtime.change_signal import ChangeSignal
-from coord.client.session import LeaseTracker
 from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, MARGIN_MS

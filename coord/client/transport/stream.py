@@ -11,8 +11,8 @@ import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport import hedging
+from coord.client.transport.failsafe_links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError, Unavailable
 from coord.system.logqueue import sdk_logger

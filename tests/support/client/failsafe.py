@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from coord.client.failsafe.tracker import AskPromise, FailsafeListener, FailsafeView, Peer
-from coord.client.session import LeaseTracker, SendHeartbeat
+from coord.client.lease.tracker import LeaseTracker, SendHeartbeat
 from tests.support.client.trackers import S1, only, open_session
 
 OWN = FailsafeListener("own", "own:1", b"own")

@@ -7,7 +7,7 @@ sent.
 from collections.abc import Sequence
 from typing import TypeVar
 
-from coord.client.session import Action, LeaseTracker, SendHeartbeat
+from coord.client.lease.tracker import Action, LeaseTracker, SendHeartbeat
 
 S1, S2 = b"session-1", b"session-2"
 Kind = TypeVar("Kind", bound=Action)

@@ -19,11 +19,10 @@ from coord.agent.process import deadline, guardian_client, jobs, procfs
 from coord.agent.witness import monitor, registry
 from coord.client import aio
 from coord.client.callbacks import calls, sequencer
-from coord.client.failsafe import runner as failsafe_runner
-from coord.client.lease import pauses as client_pauses
-from coord.client.lease import stalls
+from coord.client.interruptions import pauses as client_pauses
+from coord.client.interruptions import stalls
 from coord.client.locks import holding
-from coord.client.member import joining, releases, runner
+from coord.client.member import failsafe_runner, joining, releases, runner
 from coord.client.member.registration import Registration
 from coord.client.runtime import timers
 from coord.client.transport import endpoints, hedging, pool, survey

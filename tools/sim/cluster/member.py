@@ -7,11 +7,11 @@ from typing import Any, Protocol
 
 from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.aio import Member
+from coord.client.lease.tracker import Authority, LeaseTracker
 from coord.client.locks.opening import request_lock
 from coord.client.locks.tracker import LockTracker
 from coord.client.records import Grant, Health
 from coord.client.runtime.timers import POLL_MS
-from coord.client.session import Authority, LeaseTracker
 from coord.client.transport.directory import NodeDirectory
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.pauses import READ_EVERY_NS

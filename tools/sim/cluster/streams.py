@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any, Protocol
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.failsafe import links
 from coord.client.failsafe.addresses import Addresses
+from coord.client.transport import failsafe_links as links
 from coord.client.transport.binding import Answer, identity_in
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered

@@ -3,8 +3,8 @@
 from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
-from coord.client.failsafe.runner import FailsafeRunner
-from coord.client.lease.pauses import PauseMonitor
+from coord.client.interruptions.pauses import PauseMonitor
+from coord.client.member.failsafe_runner import FailsafeRunner
 from coord.client.runtime import timers
 from coord.core.pauses import HostOffset, Interruption
 from coord.node.cluster_clock import ClusterClock

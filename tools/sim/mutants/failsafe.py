@@ -9,12 +9,12 @@ from functools import partial
 from typing import Any
 
 from coord.client.failsafe import tracker
-from coord.client.failsafe.runner import FailsafeRunner
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
 from coord.client.lease.handoff import HandoffTracker
+from coord.client.lease.tracker import Authority, LeaseTracker
 from coord.client.member import registration
+from coord.client.member.failsafe_runner import FailsafeRunner
 from coord.client.member.registration import Registration
-from coord.client.session import Authority, LeaseTracker
 from coord.core import failsafe
 from coord.core.fsm import failsafe as handlers
 from coord.core.fsm import restore

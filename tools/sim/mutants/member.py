@@ -4,8 +4,8 @@ import itertools
 from dataclasses import replace
 from typing import Any
 
-from coord.client import session
-from coord.client.session import LeaseTracker
+from coord.client.lease import tracker as session
+from coord.client.lease.tracker import LeaseTracker
 from coord.core import leases
 from coord.interfaces import MemberMs
 from tools.sim.cluster.member import SimMember

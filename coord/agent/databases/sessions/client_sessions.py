@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.databases.sessions.client_sockets import ClientSocket, Traffic
-from coord.client.session import LeaseTracker
+from coord.client.lease.tracker import LeaseTracker
 from coord.core.drain_times import request_timeout_ms
 from coord.errors import CoordError
 from coord.interfaces import Clock

@@ -17,7 +17,7 @@ from coord.agent.databases.sessions.client_sessions import (
     is_running,
 )
 from coord.agent.databases.sessions.client_sockets import ClientSocket, client_sockets
-from coord.client.session import LeaseTracker
+from coord.client.lease.tracker import LeaseTracker
 from coord.interfaces import Clock
 
 SESSIONS: Final = f"""
