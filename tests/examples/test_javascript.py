@@ -5,7 +5,6 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
@@ -17,12 +16,12 @@ from coord.daemon.local import LocalCluster, spawn
 from tests.support.client.scripted_nodes import ScriptedNodes
 from tests.support.cluster.routes import ROUTES, open_route
 from tests.support.requirements import unavailable
+from tools.conformance.clients import install_javascript
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
 NODE = shutil.which("node")
-ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 60
 
 
@@ -41,13 +40,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the example, with its packages installed."""
     if not (NODE and shutil.which("npm")):
         unavailable("no Node.js or npm: scripts/setup installs them")
-    root = tmp_path_factory.mktemp("javascript")
-    example = root / "examples" / "javascript"
-    shutil.copytree(ROOT / "examples" / "javascript", example)
-    (root / "proto").symlink_to(ROOT / "proto")
-    install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"]
-    subprocess.run(install, cwd=example, check=True)
-    return example
+    return install_javascript(tmp_path_factory.mktemp("javascript"))
 
 
 @pytest.mark.parametrize("kind", ROUTES)

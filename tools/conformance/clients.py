@@ -31,7 +31,9 @@ def prepare(argument: str, folder: Path) -> Client:
             command = ["node", str(install_javascript(folder) / "conformance.js")]
         case "go":
             command = [str(folder / "go-member")]
-            _build(ROOT / "sdk/go", "go", "build", "-o", *command, "./internal/conformance")
+            go = shutil.which(ROOT / ".venv/go/bin/go") or "go"
+            flags = ("-buildvcs=false", "-ldflags=-s", "-o", *command)
+            _build(ROOT / "sdk/go", str(go), "build", *flags, "./internal/conformance")
         case _:
             try:
                 command = shlex.split(argument) or [""]
@@ -45,7 +47,9 @@ def install_javascript(folder: Path) -> Path:
     example = folder / "examples/javascript"
     shutil.copytree(ROOT / "examples/javascript", example)
     (folder / "proto").symlink_to(ROOT / "proto")
-    _build(example, "npm", "install", "--no-audit", "--no-fund", "--ignore-scripts")
+    _build(
+        example, "npm", "install", "--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts"
+    )
     return example
 
 

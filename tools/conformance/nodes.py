@@ -25,7 +25,7 @@ async def administer(cluster: LocalCluster, method: str, **fields: Any) -> None:
     """Makes a call of AdminService."""
     request = getattr(admin_pb2, f"{method}Request")(request_id=secrets.token_hex(), **fields)
 
-    async def call() -> object:
+    async def call() -> Any:
         async with connect(cluster.endpoints[0]) as channel:
             return await getattr(admin_pb2_grpc.AdminServiceStub(channel), method)(request)
 

@@ -68,6 +68,7 @@ class Relay:
     async def listen(self, credentials: Credentials | None = None, only: int | None = None) -> None:
         """Starts the endpoints. A further call restarts them, which breaks their connections."""
         self._token = credentials.token if credentials else ""
+        before = set(self._servers.values())
         for position in range(len(self.nodes)) if only is None else [only]:
             server = grpc.aio.server(handlers=[self._handler(s, position) for s in SERVICES])
             address = self.endpoints[position]  # Shared with the old server, so it is never free.
@@ -78,9 +79,8 @@ class Relay:
             )
             self.endpoints[position] = f"{LOOPBACK}:{port}"
             await server.start()
-            old, self._servers[position] = self._servers.get(position), server
-            if old:
-                await old.stop(None)
+            self._servers[position] = server
+        await asyncio.gather(*(old.stop(None) for old in before - set(self._servers.values())))
 
     async def close(self) -> None:
         for server in self._servers.values():

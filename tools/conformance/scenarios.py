@@ -89,7 +89,14 @@ async def stuck_work(trial: Trial) -> None:
     work = await trial.renewed(a)
     a.may_exit = a.relay.cut = True
     await _request_release(trial, a, a.record.roles.session_id, work.term)
-    await trial.watch(1.2)
+    # The kit learns of an exit a few turns of its event loop later, and a turn can stall. So the
+    # work counts only for as long as it has certainly run.
+    turns = [now()] * 3
+    limit = a.record.deadline(work.term) + trial.lease / 5
+    while not a.ended_by_force and turns[-3] < limit:
+        turns.append(now())
+        await asyncio.sleep(0.005)
+    work.end = min(work.end, turns[-3])
 
 
 async def duplicate_id(trial: Trial) -> None:
@@ -219,12 +226,12 @@ async def expired_lease(trial: Trial) -> None:
     work = await trial.renewed(a)
     held = _hold_acks(a)
     a.relay.to_node = lambda request: not request.HasField("released")
-    await trial.watch(0.55)
-    await trial.send(a, waiting={})
-    await trial.send(a, roles=a.record.roles)
-    await trial.watch(0.1, since=a.record.deadline(work.term))
-    a.relay.to_member = lambda _: True
+    while now() < a.record.deadline(work.term) + trial.lease / 10:
+        await a.relay.send(waiting={})
+        await a.relay.send(roles=a.record.roles)
+        await trial.watch(0.1)
     await trial.until(lambda: held, "no heartbeat came")
+    a.relay.to_member = lambda _: True
     await trial.send(a, acks=held[-1])
     await trial.send(a, roles=a.record.roles)
     await trial.watch(0.3)
