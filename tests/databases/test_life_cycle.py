@@ -14,10 +14,10 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from coord.cli.rollout import steps
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.edits import all_or_nothing
+from coord.deployment.rollout import steps
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
 from tests.support.directories import coordctl, edit, released_directory, tolerate_delays

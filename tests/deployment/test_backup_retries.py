@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.cli.rollout import databases
+from coord.deployment.rollout import databases
 from coord.deployment.ssh import HostError
 from coord.errors import Unavailable
 
@@ -16,9 +16,8 @@ class Gate(Mock):
 
 
 def back_up(monkeypatch, *primaries):
-    monkeypatch.setattr(databases, "HealthGate", lambda _: Gate())
     monkeypatch.setattr(databases, "open_database", opening := Mock(side_effect=primaries))
-    database = databases.back_up(Mock(), "orders", "", "file")
+    database = databases.back_up(Mock(gate=Gate), "orders", "", "file")
     assert not any(call.kwargs["lock"] for call in opening.call_args_list)
     return database
 

@@ -13,10 +13,10 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from coord.cli.rollout import session, steps
 from coord.config.schema import Latencies
 from coord.daemon.local import _reserve_ports
 from coord.deployment import directory, package, timing
+from coord.deployment.rollout import session, steps
 from coord.deployment.ssh import Connection, HostError
 from tests.support import pki
 from tests.support.directories import BIN, coordctl, edit

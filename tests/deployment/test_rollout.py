@@ -7,10 +7,11 @@ import click
 import pytest
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.rollout import gate, steps
+from coord.cli.site import CliConsole
 from coord.deployment.changes import HostChanges
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.plan import Action, HostPlan, Step
+from coord.deployment.rollout import gate, steps
 from coord.errors import PermissionDenied
 
 FILE = File("/etc/coord/agents/job.toml", b"new")
@@ -28,7 +29,9 @@ class Site:
         }
         self.members["a"].slots.append(0)
         self.calls, self.breaks_at = [], ""
-        self.gate = gate.HealthGate(SimpleNamespace(timeout=60_000))
+        self.cluster = SimpleNamespace(timeout_ms=60_000, compare_settings=list)
+        self.console = CliConsole(None)
+        self.gate = gate.HealthGate(self.cluster, self.console)
         self.gate.client = lambda: self
 
     def call(self, request, response_type):
@@ -50,14 +53,13 @@ class Site:
     def deploy(self, action, names="abc"):
         hosts = [self.host(name, action) for name in names]
         with click.Context(click.Command("deploy")):
-            steps.Rollout(None, hosts, self.gate, yes=False).run()
+            steps.Rollout(self.cluster, self.console, hosts, self.gate, yes=False).run()
 
 
 @pytest.fixture
 def site(monkeypatch):
     monkeypatch.setattr(gate, "monotonic_s", count().__next__)
     monkeypatch.setattr(gate, "sleep", lambda _: None)
-    monkeypatch.setattr(steps, "Comparison", lambda *_: SimpleNamespace(select=lambda _: []))
     return Site()
 
 

@@ -27,12 +27,12 @@ def connection(settings: CliSettings, name: str, driver: str | None, read: bool)
       coordctl service connection orders
       coordctl service connection orders django --read
     """
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
     from coord.deployment.connection_strings import connection_settings
     from coord.deployment.database_tls import outdated_certificates
     from coord.deployment.service_texts import APP_PASSWORD
 
-    deployment = Site(settings).load()
+    deployment = open_site(settings).load()
     agents = deployment.units(name, "agent").values()
     if not any(agent.database for agent in agents):
         raise CoordError(f"deploy.toml has no service '{name}' with a database")

@@ -66,17 +66,18 @@ def deploy(
       coordctl deploy --export ../files
     """
     # Imported here, because other commands should not wait for these modules.
-    from coord.cli.rollout.session import deploy_hosts
-    from coord.cli.rollout.site import Site, select_hosts
+    from coord.cli.site import open_site
     from coord.deployment.changes import read_wheels
     from coord.deployment.connection_strings import connection_settings, connection_strings
     from coord.deployment.database_tls import outdated_certificates
     from coord.deployment.export import export
     from coord.deployment.package import build_package
+    from coord.deployment.rollout.session import deploy_hosts
+    from coord.deployment.rollout.site import select_hosts
 
     if folder and dry_run:
         raise click.UsageError("--export changes no host, so it has no --dry-run.")
-    site, dependencies = Site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
     hosts = select_hosts(site.load(), names)
     if folder:
         export(hosts, build_package(), dependencies, folder)

@@ -28,18 +28,18 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
       coordctl replace-host n3 anna@10.0.0.4
     """
     from coord.api.v1.admin_pb2 import AddNodeRequest, AddNodeResponse
-    from coord.cli.rollout.gate import HealthGate
-    from coord.cli.rollout.session import deploy_hosts, plan_hosts
-    from coord.cli.rollout.site import Site, refuse, select_hosts
+    from coord.cli.site import open_site
     from coord.config import load
     from coord.deployment.changes import read_wheels
     from coord.deployment.edits import all_or_nothing
     from coord.deployment.new_host import parse_host
     from coord.deployment.replacement import move_host
+    from coord.deployment.rollout.session import deploy_hosts, plan_hosts
+    from coord.deployment.rollout.site import refuse, select_hosts
 
-    site, dependencies = Site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
     (old,) = select_hosts(deployment := site.load(), [name])
-    with closing(HealthGate(settings)) as gate:
+    with closing(site.gate()) as gate:
         gate.begin(())
         node, alive = gate.node(name), gate.running_on(old)
         refuse([f"{name} still runs {one}; turn that machine off" for one in alive])
@@ -78,14 +78,14 @@ def recover(settings: CliSettings, directory: Path, host: str) -> None:
     Example:
       coordctl recover shop anna@10.0.0.1
     """
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
     from coord.deployment.inventory import destination_host
     from coord.deployment.model import Host
     from coord.deployment.recovery import recover_directory
 
     if not (address := destination_host(host)):
         raise ConfigError(f"{host!r} is not a destination for ssh, such as anna@10.0.0.1")
-    warnings = recover_directory(directory, Host(address, host, ()), Site(settings).connect)
+    warnings = recover_directory(directory, Host(address, host, ()), open_site(settings).connect)
     lines = [
         *(f"warning: {warning}" for warning in warnings),
         f"Wrote {directory}, with a new CA. Give certs/ca.crt to your clients. Next:",
@@ -108,9 +108,10 @@ def uninstall(settings: CliSettings, names: tuple[str, ...], delete_data: bool, 
     Example:
       coordctl uninstall
     """
-    from coord.cli.rollout.removal import uninstall_hosts
-    from coord.cli.rollout.site import Site, select_hosts
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.removal import uninstall_hosts
+    from coord.deployment.rollout.site import select_hosts
 
-    hosts = select_hosts((site := Site(settings)).load(), names)
+    hosts = select_hosts((site := open_site(settings)).load(), names)
     lines = uninstall_hosts(site, hosts, delete_data=delete_data, yes=yes)
     settings.show_result({"hosts": [host.name for host in hosts]}, lines)

@@ -137,10 +137,10 @@ def remove(settings: CliSettings, name: str, delete_data: bool, yes: bool) -> No
     Example:
       coordctl service remove web
     """
-    from coord.cli.rollout.removal import remove_service
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.removal import remove_service
 
-    lines = remove_service(Site(settings), name, delete_data=delete_data, yes=yes)
+    lines = remove_service(open_site(settings), name, delete_data=delete_data, yes=yes)
     settings.show_result({"service": name}, lines)
 
 
@@ -157,10 +157,10 @@ def secure(settings: CliSettings, name: str, yes: bool) -> None:
     Example:
       coordctl service secure orders
     """
-    from coord.cli.rollout.databases import secure_service
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.databases import secure_service
 
-    secure_service(Site(settings), name, yes=yes)
+    secure_service(open_site(settings), name, yes=yes)
     settings.show_result({"service": name}, [f"{name} has the security settings of a new service."])
 
 
@@ -177,11 +177,14 @@ def password(settings: CliSettings, name: str, account: str) -> None:
     Example:
       coordctl service password orders agents
     """
-    from coord.cli.rollout.databases import change_agents_password, change_application_password
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.databases import (
+        change_agents_password,
+        change_application_password,
+    )
 
     is_own = account == "agents"
-    (change_agents_password if is_own else change_application_password)(Site(settings), name)
+    (change_agents_password if is_own else change_application_password)(open_site(settings), name)
     file = f"services/{name}/{'password' if is_own else 'app-password'}"
     done = f"The new password is in {file}. Git ignores it, so pass it on to your colleagues."
     settings.show_result({"password_file": file}, [done])
@@ -204,10 +207,10 @@ def sql(settings: CliSettings, name: str, statements: str | None, dbname: str) -
     """
     from tempfile import TemporaryFile
 
-    from coord.cli.rollout.databases import open_database
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.databases import open_database
 
-    database = open_database(Site(settings), name, dbname, lock=False)
+    database = open_database(open_site(settings), name, dbname, lock=False)
     if statements is None and sys.stdin.isatty() and not settings.as_json:
         raise click.exceptions.Exit(1 if database.open_prompt() else 0)
     collected = io.BytesIO()
@@ -237,10 +240,10 @@ def backup(settings: CliSettings, name: str, file: Path, dbname: str) -> None:
     Example:
       coordctl service backup orders monday.dump
     """
-    from coord.cli.rollout.databases import back_up
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.databases import back_up
 
-    database = back_up(Site(settings), name, dbname, file)
+    database = back_up(open_site(settings), name, dbname, file)
     result = {"database": database.name, "file": str(file)}
     settings.show_result(result, [f"Saved the database {database.name} to {file}."])
 
@@ -267,10 +270,10 @@ def restore(
     Example:
       coordctl service restore orders monday.dump
     """
-    from coord.cli.rollout.databases import open_database
-    from coord.cli.rollout.site import Site
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.databases import open_database
 
-    (database := open_database(Site(settings), name, dbname)).check(file)
+    (database := open_database(open_site(settings), name, dbname)).check(file)
     if not yes:
         confirm_or_exit(f"Replace all of the database {database.name} with {file}?")
     names = (Path(f"{database.name}-before-restore-{number}.dump") for number in count(1))

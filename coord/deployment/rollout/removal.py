@@ -4,13 +4,7 @@ import re
 from contextlib import closing, suppress
 from pathlib import Path
 
-import click
-
 from coord.api.v1 import admin_pb2
-from coord.cli.output.prompts import confirm_or_exit
-from coord.cli.rollout.gate import HealthGate
-from coord.cli.rollout.session import deploy_hosts
-from coord.cli.rollout.site import Site, refuse
 from coord.config import load
 from coord.config.load import parse
 from coord.deployment import removal
@@ -18,6 +12,9 @@ from coord.deployment.edits import toml
 from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import check_cluster
+from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.session import deploy_hosts
+from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, unit_named
 from coord.errors import NotFound, Unavailable
 
@@ -33,12 +30,12 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
     if not units:
         raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
-    with closing(HealthGate(site.settings)) as gate:
+    with closing(site.gate()) as gate:
         if deployed:
             gate.begin(())
             if not gate.status:
                 raise Unavailable(f"nothing was changed, because {gate.why_unknown}")
-        _confirm(f"Stop and remove {name}", surveys, units, delete_data=delete_data, yes=yes)
+        _confirm(site, f"Stop and remove {name}", surveys, units, delete_data=delete_data, yes=yes)
         lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
         if gate.group(name).name:
             request = admin_pb2.DeleteGroupRequest(name=name)
@@ -61,7 +58,7 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
             if (host, unit) not in units and surveys[host].is_running(unit.name)
         ]
     )
-    with closing(HealthGate(site.settings)) as gate:
+    with closing(site.gate()) as gate:
         gate.look()
         others = (host for host in site.load().hosts if host not in hosts)
         refuse(
@@ -72,7 +69,12 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
             ]
         )
         _confirm(
-            "Stop all services and remove coord", surveys, units, delete_data=delete_data, yes=yes
+            site,
+            "Stop all services and remove coord",
+            surveys,
+            units,
+            delete_data=delete_data,
+            yes=yes,
         )
         lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
     for host in hosts:
@@ -116,16 +118,21 @@ def _folders(unit: Unit, survey: Survey) -> list[str]:
 
 
 def _confirm(
-    action: str, surveys: dict[Host, Survey], units: list[Placed], *, delete_data: bool, yes: bool
+    site: Site,
+    action: str,
+    surveys: dict[Host, Survey],
+    units: list[Placed],
+    *,
+    delete_data: bool,
+    yes: bool,
 ) -> None:
     if not yes:
         for host, unit in units if delete_data else ():
-            click.echo(
-                f"{host.name}: delete {', '.join(_folders(unit, surveys[host])) or 'nothing'}",
-                err=True,
+            site.console.log(
+                f"{host.name}: delete {', '.join(_folders(unit, surveys[host])) or 'nothing'}"
             )
         hosts = ", ".join(dict.fromkeys(host.name for host, _ in units))
-        confirm_or_exit(
+        site.console.confirm(
             f"{action}, and {'DELETE' if delete_data else 'keep'} the data, on {hosts}?"
         )
 
@@ -150,7 +157,7 @@ def _remove_units(
             survey.get("active", unit.name) != "inactive"
             or survey.get("enabled", unit.name) == "enabled"
         ):
-            click.echo(f"{host.name}: stopping {unit.name}", err=True)
+            site.console.log(f"{host.name}: stopping {unit.name}")
             site.connect(host).call("stop", unit.name)
     lines = []
     for host, unit in units:

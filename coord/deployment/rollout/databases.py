@@ -8,12 +8,6 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
-import click
-
-from coord.cli.output.prompts import confirm_or_exit
-from coord.cli.rollout.gate import HealthGate
-from coord.cli.rollout.session import deploy_hosts, plan_hosts
-from coord.cli.rollout.site import Site, refuse
 from coord.config import load
 from coord.config.load import read_text
 from coord.deployment import inventory, versions
@@ -23,6 +17,9 @@ from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.git import IGNORED
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import Host, Unit
+from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.session import deploy_hosts, plan_hosts
+from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
 from coord.deployment.ssh import HostError
 from coord.deployment.survey import ask
@@ -37,7 +34,7 @@ REPLAY_S = 3.0
 def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> Database:
     """On the service's primary."""
     agents = _agents(site, service)
-    with closing(HealthGate(site.settings)) as gate:
+    with closing(site.gate()) as gate:
         gate.begin(())
         for host, unit in agents.items():
             if gate.member((service, unit.member)).slots:
@@ -55,7 +52,7 @@ def back_up(site: Site, service: str, name: str, file: Path) -> Database:
         except HostError as error:
             if not was_primary or database.is_primary():
                 raise
-            click.echo(f"{error.message}\nbeginning again when {service} has a primary", err=True)
+            site.console.log(f"{error.message}\nbeginning again when {service} has a primary")
             database = _wait_for_primary(site, service, name)
         else:
             return database
@@ -70,7 +67,7 @@ def _wait_for_primary(site: Site, service: str, name: str) -> Database:
                 return
         yield f"{service} has no primary"
 
-    with closing(HealthGate(site.settings)) as gate:
+    with closing(site.gate()) as gate:
         gate.wait(problems)
     return open_database(site, service, name, lock=False)
 
@@ -88,7 +85,7 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
             refuse([*filter(None, (_own_rules(site, *one) for one in _agents(site, name).items()))])
         if not yes:
             refusal = ", and then refuse its clients that use no TLS" * bool(steps)
-            confirm_or_exit(f"Switch {name} over where needed{refusal}?")
+            site.console.confirm(f"Switch {name} over where needed{refusal}?")
         site.refuse_if_outdated(plan_hosts(site, (), {})[0])
     deploy_hosts(site, yes=yes)
     folder = site.directory / ServicePaths(name).source
@@ -116,7 +113,7 @@ def change_agents_password(site: Site, service: str) -> None:
     if len(lines) != 1 and not pending.exists():
         raise ConfigError(f"{file} must have one line: finish the change that was begun by hand")
     deploy_hosts(site)
-    with closing(HealthGate(site.settings)) as gate:
+    with closing(site.gate()) as gate:
         gate.members = members
         gate.wait()
         if not pending.exists():
@@ -148,7 +145,7 @@ def change_application_password(site: Site, service: str) -> None:
                 text = read_text(path).replace(f"BY '{old}'", f"BY '{new}'")
                 edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
         edits.replace(folder / APP_PASSWORD, f"{new}\n")
-    click.echo("changing the password; if that fails, run this command again", err=True)
+    site.console.log("changing the password; if that fails, run this command again")
     if database.kind == "postgres":
         database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
     else:

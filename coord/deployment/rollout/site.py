@@ -1,17 +1,14 @@
 """A cluster's directory and the connections to its hosts, for the length of one command."""
 
-import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
 
-import click
-
-from coord.cli.commands.router import router
-from coord.cli.options import CliSettings
-from coord.cli.output.render import printable
-from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.deployment import directory, history
 from coord.deployment.model import Deployment, Host, Unit
+from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.interfaces import Cluster, Console
 from coord.deployment.ssh import Connection, HostError
 from coord.deployment.survey import Survey, take_survey
 from coord.errors import ConfigError
@@ -21,27 +18,40 @@ from coord.net.addresses import parse_ip, split_host_port
 class Site:
     """Raises CoordError."""
 
-    def __init__(self, settings: CliSettings) -> None:
-        self.settings = settings
-        self.directory = (settings.config or DEFAULT_CONFIG).parent.absolute()
+    def __init__(
+        self,
+        path: Path,
+        cluster: Cluster,
+        console: Console,
+        check_router_options: Callable[[Unit], None],
+    ) -> None:
+        self.directory = path
+        self.cluster = cluster
+        self.console = console
+        self._check_router_options = check_router_options
+        """Raises ConfigError if `coordctl router` would refuse the unit's options."""
         self._connections: dict[str, Connection] = {}
-        self._context = click.get_current_context()
-        settings.config = self.directory / DEFAULT_CONFIG
-        if "endpoints" not in settings.explicit:
-            settings.endpoints = ()  # $COORD_ENDPOINTS may be another cluster's.
+        self._cleanup = ExitStack()
+
+    def close(self) -> None:
+        self._cleanup.close()
+
+    def gate(self, timeout_factor: float = 1) -> HealthGate:
+        """A new one, which the caller closes."""
+        return HealthGate(self.cluster, self.console, timeout_factor)
 
     def load(self) -> Deployment:
         deployment = directory.load(self.directory)
         for unit in (unit for host in deployment.hosts for unit in host.units if unit.options):
-            _check_router_options(unit)
+            self._check_router_options(unit)
         return deployment
 
     def connect(self, host: Host, *, lock: bool = True) -> Connection:
         """`lock` keeps other commands from changing the host until this one ends."""
         if host.ssh not in self._connections:
-            click.echo(f"checking {host.name} ({printable(host.ssh)})", err=True)
-            connection = Connection(host, _ask_password if sys.stdin.isatty() else None)
-            self._context.call_on_close(connection.close)
+            self.console.say(f"checking {host.name} ({host.ssh})", err=True)
+            connection = Connection(host, self.console.password_prompt())
+            self._cleanup.callback(connection.close)
             self._connections[host.ssh] = connection
         if lock:
             self._connections[host.ssh].lock()
@@ -102,21 +112,3 @@ def _names_for(host: Host, hosts: list[Host]) -> set[str]:
     units = (unit for other in hosts for unit in other.units if unit.group in groups)
     names = (split_host_port(unit.address)[0] for unit in units if unit.address)
     return {name for name in names if not parse_ip(name)}
-
-
-def _ask_password(prompt: str) -> str:
-    return str(click.prompt(prompt, hide_input=True, err=True))
-
-
-def _check_router_options(unit: Unit) -> None:
-    """With the router's own parser. The files that they name exist only on the host."""
-    context = click.Context(router, help_option_names=[])
-    try:
-        values, rest, given = router.make_parser(context).parse_args([unit.group, *unit.options])
-        if rest:
-            raise click.UsageError("it has a word that belongs to no option")
-        for option in given:
-            if not isinstance(option.type, click.Path):
-                option.type_cast_value(context, values[str(option.name)])
-    except click.UsageError as error:
-        raise ConfigError(f"{unit.options_at}: OPTIONS: {error.format_message()}") from None

@@ -1,19 +1,8 @@
 """One run of `coordctl deploy`: it checks all hosts, shows the plan, and carries it out."""
 
-import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, redirect_stdout
+from contextlib import ExitStack, closing
 from typing import Any
 
-import click
-
-from coord.cli.commands.config_sync import Comparison
-from coord.cli.options import CliSettings
-from coord.cli.output.render import GOOD, WARN, colorize, printable, wrap
-from coord.cli.rollout.gate import HealthGate
-from coord.cli.rollout.site import Site, refuse, select_hosts
-from coord.cli.rollout.steps import Rollout
-from coord.cli.rpc.tunnel import find_tunnels
 from coord.config import load
 from coord.config.diff import Action
 from coord.deployment import history, package, versions
@@ -25,6 +14,10 @@ from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE
 from coord.deployment.model import Host
 from coord.deployment.plan import plan_host
 from coord.deployment.recovery import describe_origin
+from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.rollout.steps import Rollout
 from coord.deployment.ssh import HostError
 from coord.deployment.survey import Survey
 from coord.deployment.timing import Proposal, measure, propose
@@ -44,13 +37,9 @@ def deploy_hosts(
     force: bool = False,
 ) -> dict[str, Any]:
     """Returns the plan, for JSON. Without `names`, it deploys all hosts."""
-    settings, path = site.settings, site.directory / CLUSTER_FILE
+    console, path = site.console, site.directory / CLUSTER_FILE
     config = load(path)
-    with ExitStack() as stack:
-        if settings.as_json:
-            stack.enter_context(redirect_stdout(sys.stderr))
-            stack.callback(setattr, settings, "output", settings.output)
-            settings.output = "table"
+    with console.progress_only(), ExitStack() as stack:
         surveys, changes = plan_hosts(site, names, wheels or {})
         if not force:
             _refuse_to_undo(site, surveys, changes)
@@ -62,7 +51,7 @@ def deploy_hosts(
         ]
         notes += missing_options(surveys)
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
-            click.echo("measuring the hosts", err=True)
+            console.log("measuring the hosts")
             hosts = [*map(site.connect, surveys)]
             units = max(len(one.host.units) for one in hosts)
             if timing := propose(path, measure(hosts, config), units):
@@ -74,7 +63,7 @@ def deploy_hosts(
             if timing and not timing.obstacle:
                 edits.append(path, timing.section)
             surveys, changes = plan_hosts(site, names, wheels or {})
-        gate = stack.enter_context(closing(HealthGate(settings, load(path).timing.timeout_factor)))
+        gate = stack.enter_context(closing(site.gate(load(path).timing.timeout_factor)))
         steps = [step for host in changes for step in host.plan.steps]
         new = sum(s.unit.kind == "node" and not s.running for s in steps) == len(config.nodes)
         if not new:
@@ -89,30 +78,27 @@ def deploy_hosts(
                 }
                 for host in changes
             ],
-            "cluster": _compare_settings(settings) if gate.status else [],
+            "cluster": _compare_settings(site.cluster) if gate.status else [],
             "notes": [*notes, *(gate.status.timing.broken if gate.status else ())],
         }
         needed = bool(plan["cluster"]) or any(host["changes"] for host in plan["hosts"])
-        for line in _format_plan(plan):
-            click.echo(line)
+        console.show_plan(plan)
         if not new and not gate.status:
-            click.echo(_note(f"the cluster's state is unknown: {gate.why_unknown}"))
+            console.show_note(f"the cluster's state is unknown: {gate.why_unknown}")
             if not needed:
                 raise Unavailable("the hosts match the directory, but the cluster does not work")
         checks.close()
         if not dry_run:
             _record(site, surveys, changes)
         if needed and not dry_run:
-            click.echo()
+            console.say("")
             try:
-                Rollout(settings, changes, gate, yes=yes).run()
-            except (CoordError, KeyboardInterrupt, click.exceptions.Exit) as error:
-                click.echo(colorize(STOPPED, WARN), err=True)
-                if isinstance(error, CoordError):  # Other codes promise that nothing has changed.
-                    raise CoordError(error.message, next="coordctl deploy") from None
-                raise
+                with console.warn_if_stopped(STOPPED):
+                    Rollout(site.cluster, console, changes, gate, yes=yes).run()
+            except CoordError as error:  # Other codes promise that nothing has changed.
+                raise CoordError(error.message, next="coordctl deploy") from None
         result = "The hosts match the directory." if needed else "Nothing to change."
-        click.echo(colorize("Dry run, nothing changed." if dry_run and needed else result, GOOD))
+        console.show_success("Dry run, nothing changed." if dry_run and needed else result)
     return {"dry_run": dry_run, "changed": needed and not dry_run, **plan}
 
 
@@ -127,8 +113,7 @@ def plan_hosts(
         problems += [f"{host.name}: {problem}" for problem in plan.problems]
         changes.append(HostChanges(site.connect(host), plan, code, wheels))
     refuse(problems, next="coordctl deploy, with --host to leave a host out")
-    tunnels = {} if site.settings.endpoints else find_tunnels(site.directory / DEPLOY_FILE, config)
-    if len(tunnels) == len(config.nodes) and not any(one.can_log_in() for one in tunnels.values()):
+    if site.cluster.needs_ssh_prompt(site.directory / DEPLOY_FILE, config):
         raise HostError(
             "nothing was changed, because only ssh reaches the nodes, and it cannot log in again "
             "without a prompt: use ssh-agent or ssh's ControlMaster, or open the nodes' gRPC port"
@@ -172,7 +157,7 @@ def _record(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges])
         for line in (*unknown, *new):
             history.remember(site.directory, line)
     except ConfigError as error:
-        click.echo(_note(f"{error.message}; the next deployment may need --force"))
+        site.console.show_note(f"{error.message}; the next deployment may need --force")
     for host, survey in surveys.items():
         if new:
             site.connect(host).call("record", "deployment", *new)
@@ -204,25 +189,16 @@ def _refuse_partial_installation(changes: list[HostChanges], gate: HealthGate) -
         )
 
 
-def _compare_settings(settings: CliSettings) -> list[str]:
+def _compare_settings(cluster: Cluster) -> list[str]:
     """What `config apply` will do. Raises if the list of nodes differs, which takes an operator."""
     try:
-        comparison = Comparison(settings, None)
+        differences = cluster.compare_settings()
     except Unavailable:
         return []  # Nodes of the first release cannot tell. The rollout asks again.
-    if manual := comparison.select(Action.MANUAL):
+    if manual := [one for one in differences if one.action is Action.MANUAL]:
         raise CoordError(f"nothing was changed, because {manual[0]}")
-    return [f"{one.key}: {one.cluster} -> {one.file}" for one in comparison.select(Action.APPLY)]
-
-
-def _format_plan(plan: dict[str, Any]) -> Iterator[str]:
-    cluster = {"name": "cluster", "changes": plan["cluster"], "notes": plan["notes"]}
-    for part in (*plan["hosts"], cluster):
-        if part["changes"] or part["notes"]:
-            yield f"{part['name']}:"
-            yield from (wrap(f"  {printable(text)}", indent="    ") for text in part["changes"])
-            yield from map(_note, part["notes"])
-
-
-def _note(text: str) -> str:
-    return colorize(wrap(f"  ! {printable(text)}", indent="    "), WARN)
+    return [
+        f"{one.key}: {one.cluster} -> {one.file}"
+        for one in differences
+        if one.action is Action.APPLY
+    ]

@@ -5,21 +5,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-import click
-
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.config_sync import Comparison, apply
-from coord.cli.commands.restart import restart
-from coord.cli.commands.switchover import switchover
-from coord.cli.commands.verify import poll_until_compared
-from coord.cli.options import CliSettings
-from coord.cli.output.prompts import confirm_or_exit
-from coord.cli.output.render import printable
-from coord.cli.rollout.gate import HealthGate, NotHealthy
 from coord.config.diff import Action as ConfigAction
 from coord.core.warnings import ReplicationCode
 from coord.deployment.changes import HostChanges
 from coord.deployment.plan import Action, Step
+from coord.deployment.rollout.gate import HealthGate, NotHealthy
+from coord.deployment.rollout.interfaces import Cluster, Console
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, Rejected, Unavailable
 from coord.system.clock import monotonic_s, sleep
@@ -31,7 +23,6 @@ CHECKS_S = 5.0
 TLS_RELOAD_S = 11.0
 """Until agents and routers have noticed a new certificate file."""
 SUCCESSOR_S = 30.0
-REASON = "coordctl deploy"
 PEM = b"-----BEGIN "
 
 
@@ -39,16 +30,20 @@ class Task(NamedTuple):
     host: HostChanges
     step: Step
 
-    def say(self, text: str) -> None:
-        click.echo(printable(f"{self.host.name}: {text}"))
-
 
 class Rollout:
     def __init__(
-        self, settings: CliSettings, hosts: list[HostChanges], gate: HealthGate, *, yes: bool
+        self,
+        cluster: Cluster,
+        console: Console,
+        hosts: list[HostChanges],
+        gate: HealthGate,
+        *,
+        yes: bool,
     ) -> None:
         """`yes` accepts a restart during which a group cannot serve."""
-        self._settings = settings
+        self._cluster = cluster
+        self._console = console
         self._hosts = hosts
         self._gate = gate
         self._yes = yes
@@ -64,8 +59,8 @@ class Rollout:
         if not self._gate.status:
             self._renew_node_certificates()
         self._deploy_nodes()
-        if Comparison(self._settings, None).select(ConfigAction.APPLY):
-            _invoke(apply, yes=True)
+        if any(one.action is ConfigAction.APPLY for one in self._cluster.compare_settings()):
+            self._cluster.apply_settings()
         for service in dict.fromkeys(task.step.unit.instance for task in self._needed("agent")):
             self._deploy_agents(
                 [t for t in self._needed("agent") if t.step.unit.instance == service]
@@ -80,6 +75,9 @@ class Rollout:
             self._prepare(host)
         self._retire_authorities()
 
+    def _say(self, task: Task, text: str) -> None:
+        self._console.say(f"{task.host.name}: {text}")
+
     def _needed(self, kind: str) -> list[Task]:
         return [task for task in self._tasks if task.step.unit.kind == kind and task.step.needed]
 
@@ -90,22 +88,24 @@ class Rollout:
     def _prepare(self, host: HostChanges) -> None:
         plan = host.plan
         if plan.packages:
-            click.echo(f"{host.name}: installing {', '.join(plan.packages)}")
+            self._console.say(f"{host.name}: installing {', '.join(plan.packages)}")
             host.install_packages()
         host.mask_services()
         host.create_users()
         if plan.install:
-            click.echo(f"{host.name}: installing coord")
+            self._console.say(f"{host.name}: installing coord")
             host.install_coord()
 
     def _apply(self, task: Task) -> None:
         self._prepare(task.host)
         verb = "reloading" if task.step.verb == "reload" else "writing the files of"
-        task.say(f"{verb} {task.step.unit.name}")
+        self._say(task, f"{verb} {task.step.unit.name}")
         task.host.apply(task.step)
 
     def _restart(self, task: Task) -> None:
-        task.say(f"{'restarting' if task.step.running else 'starting'} {task.step.unit.name}")
+        self._say(
+            task, f"{'restarting' if task.step.running else 'starting'} {task.step.unit.name}"
+        )
         task.host.restart(task.step)
 
     def _await(self, tasks: list[Task], **options: Any) -> None:
@@ -139,7 +139,7 @@ class Rollout:
     def _trust_new_authorities(self) -> None:
         tasks = [(task, task.step.trust_first) for task in self._tasks if task.step.trust_first]
         for task, bundle in tasks:
-            task.say(f"adding a CA for {task.step.unit.name}")
+            self._say(task, f"adding a CA for {task.step.unit.name}")
             task.host.replace_tls_files(task.step, bundle)
         if tasks:
             only_nodes = all(task.step.unit.kind == "node" for task, _ in tasks)
@@ -156,7 +156,7 @@ class Rollout:
         files = [file for file in task.step.write if file.content.startswith(PEM)]
         if not files or task.step.verb != "restart":
             return False
-        task.say(f"renewing the certificate of {task.step.unit.name}")
+        self._say(task, f"renewing the certificate of {task.step.unit.name}")
         task.host.replace_tls_files(task.step, *files)
         return True
 
@@ -165,7 +165,7 @@ class Rollout:
         if tasks and any(task.step.unit.kind != "node" for task in self._tasks):
             sleep(TLS_RELOAD_S)
         for task, bundle in tasks:
-            task.say(f"removing a CA for {task.step.unit.name}")
+            self._say(task, f"removing a CA for {task.step.unit.name}")
             task.host.replace_tls_files(task.step, bundle)
             self._gate.wait(hold_s=REPORT_S if task.step.unit.kind == "node" else 0)
 
@@ -228,7 +228,7 @@ class Rollout:
                 yield f"node {name} has not reported since its restart"
 
         self._await([task], also=not_back)
-        if violations := poll_until_compared(gate.client(), 0).violations:
+        if violations := self._cluster.violations(gate.client()):
             raise NotHealthy(f"{violations[0]}; see: coordctl verify")
 
     # ---- agents ----
@@ -298,7 +298,7 @@ class Rollout:
             self._restart_broken(task)
         elif not all(self._gate.member(n).HasField("restart_pending") for n in task.step.members):
             # The cluster cannot plan a restart with an agent of an older release.
-            task.say(f"reloading {task.step.unit.name}")
+            self._say(task, f"reloading {task.step.unit.name}")
             task.host.reload_agent(task.step.unit)
             self._watch([task], hold_s=REPORT_S)
 
@@ -313,8 +313,8 @@ class Rollout:
 
     def _confirm(self, task: Task, name: MemberName, downtime: str) -> None:
         if not self._yes:
-            click.echo(printable(f"{'/'.join(name)}: {downtime}"), err=True)
-            confirm_or_exit(f"Restart {task.step.unit.name} on {task.host.name} anyway?")
+            self._console.say(f"{'/'.join(name)}: {downtime}", err=True)
+            self._console.confirm(f"Restart {task.step.unit.name} on {task.host.name} anyway?")
 
     def _owns(self, step: Step) -> bool:
         return any(self._gate.member(name).slots for name in step.members)
@@ -342,10 +342,8 @@ class Rollout:
         names = sorted({name for name, setting in pending if not setting.agent})
         for group in dict.fromkeys(group for group, _ in names):
             members = tuple(member for other, member in names if other == group)
-            click.echo(printable(f"{group}: restarting the programs of {', '.join(members)}"))
-            _invoke(
-                restart, group=group, members=members, pending=True, yes=self._yes, reason=REASON
-            )
+            self._console.say(f"{group}: restarting the programs of {', '.join(members)}")
+            self._cluster.restart_programs(group, members, yes=self._yes)
             self._gate.wait()
 
     def _restart_agent(self, task: Task, untried: list[Task]) -> None:
@@ -368,9 +366,9 @@ class Rollout:
     def _switch_over(self, task: Task, name: MemberName, untried: list[Task]) -> None:
         gate, group = self._gate, name[0]
         slot = gate.member(name).slots[0]
-        task.say(f"switching {group} over")
+        self._say(task, f"switching {group} over")
         try:
-            _invoke(switchover, group=group, slot=slot, reason=REASON)
+            self._cluster.switch_over(group, slot)
         except CoordError as error:  # The new program may only be slow to start.
             if isinstance(error, Rejected) or not untried:
                 raise
@@ -401,7 +399,7 @@ class Rollout:
     def _roll_back(self, tasks: list[Task]) -> None:
         """The member that has the role stops last, so that only the old primary can take it."""
         for task in sorted(tasks, key=lambda task: self._owns(task.step)):
-            task.say(f"putting back the files of {task.step.unit.name}")
+            self._say(task, f"putting back the files of {task.step.unit.name}")
             task.host.systemctl("stop", task.step.unit)
         for task in tasks:
             task.host.undo(task.step)
@@ -437,12 +435,3 @@ class Rollout:
         ]
         ready = not standbys or any(not member.ineligible for member in standbys)
         return "" if ready else f"no standby of {group} can take over yet"
-
-
-def _invoke(command: click.Command, **arguments: Any) -> None:
-    """Runs another coordctl command, which prints its own progress."""
-    try:
-        click.get_current_context().invoke(command, **arguments)
-    except click.exceptions.Exit as ended:
-        if ended.exit_code:
-            raise

@@ -2,14 +2,9 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
-import click
-
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.options import CliSettings
-from coord.cli.output.render import printable, wrap
-from coord.cli.rpc.client import ClusterClient
-from coord.cli.rpc.endpoints import create_client
 from coord.deployment.model import Host
+from coord.deployment.rollout.interfaces import Client, Cluster, Console
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
 from coord.system.clock import monotonic_s, sleep
@@ -38,12 +33,13 @@ class NotHealthy(CoordError):
 
 
 class HealthGate:
-    def __init__(self, settings: CliSettings, timeout_factor: float = 1) -> None:
+    def __init__(self, cluster: Cluster, console: Console, timeout_factor: float = 1) -> None:
         self.timeout_factor = timeout_factor
         """See `config.Timing`."""
-        self._settings = settings
-        self._client: ClusterClient | None = None
-        self.timeout_s = (settings.timeout or TIMEOUT_MS * timeout_factor) / 1000
+        self._cluster = cluster
+        self._console = console
+        self._client: Client | None = None
+        self.timeout_s = (cluster.timeout_ms or TIMEOUT_MS * timeout_factor) / 1000
         self.status: Status | None = None
         """The last current response. None: the last attempt got none, because of `why_unknown`."""
         self.why_unknown = ""
@@ -81,9 +77,9 @@ class HealthGate:
                 self.why_unknown = staleness.message if staleness else "the nodes have no majority"
         return self.status
 
-    def client(self) -> ClusterClient:
+    def client(self) -> Client:
         timeout_ms = round(CALL_TIMEOUT_MS * self.timeout_factor)
-        self._client = self._client or create_client(self._settings, timeout_ms=timeout_ms)
+        self._client = self._client or self._cluster.connect(timeout_ms)
         return self._client
 
     def close(self) -> None:
@@ -113,7 +109,7 @@ class HealthGate:
                 if now_s >= deadline_s or hopeless():
                     raise NotHealthy(problem)
                 if now_s - told_s >= NOTICE_S:
-                    click.echo(wrap(f"waiting: {printable(problem)}", err=True), err=True)
+                    self._console.show_waiting(problem)
                     told_s = now_s
             elif now_s - since_s >= hold_s:
                 return
