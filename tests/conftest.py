@@ -17,7 +17,7 @@ from coord.system.logqueue import stderr  # noqa: E402
 from tests.support import crashes, forking, scheduling, tiers  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
-NOT_FORKED = ("test_", "cli/", "daemon/", "agent/process/", "agent/test_parent.py")
+NOT_FORKED = ("docs/", "repository/", "cli/", "daemon/", "agent/process/", "agent/test_parent.py")
 """Paths that test how the programs start and which processes they have. See support/forking.py."""
 
 

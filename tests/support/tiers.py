@@ -29,9 +29,9 @@ SMOKE_FILES = {
         "cluster/test_readme.py",
         "cluster/test_restore.py",
         "cluster/test_security.py",
-        "sim/test_scenarios.py",
-        "sim/test_seeds.py",
-        "test_tutorial.py",
+        "docs/test_tutorial.py",
+        "tools/sim/test_scenarios.py",
+        "tools/sim/test_seeds.py",
     )
 }
 """Their slow tests need only the extra `test`, no root, and write only to temporary folders."""

@@ -83,7 +83,7 @@ TESTS = (
     "tests/client/lease/test_ownership.py",
     "tests/client/lease/test_handoff*.py",
     "tests/client/failsafe/test_tracker*.py",
-    "tests/sim/test_scenarios.py",
+    "tests/tools/sim/test_scenarios.py",
     "tests/daemon",
     "tests/client/transport/test_failsafe_links.py",
     "tests/client/member/test_failsafe_runner.py",

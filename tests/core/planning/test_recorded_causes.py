@@ -1,4 +1,7 @@
-"""What the history says about an operator's actions. Outages are in tests/sim/test_downtime.py."""
+"""What the history says about an operator's actions.
+
+Outages are in tests/tools/sim/test_downtime.py.
+"""
 
 from dataclasses import replace
 

@@ -59,7 +59,7 @@ async def count_iterations():
 def test_replies_on_many_streams_take_few_iterations(loop):
     # In a new process, because the loops of earlier tests may still read gRPC's socket.
     command = [sys.executable, "-m", __name__, loop]
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[2]
     output = subprocess.run(command, cwd=root, capture_output=True, check=True, timeout=100).stdout
     assert int(output) < STREAMS // 6
 

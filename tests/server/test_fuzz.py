@@ -26,9 +26,9 @@ from coord.wire.fields import is_repeated
 from tests.support.engine.linked_nodes import N1, N2, Node, address_table
 from tests.support.server.one_node import OneNode, RandomSource
 
-SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
+SAMPLE = (Path(__file__).parents[2] / "cluster.toml").read_text()
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "50"))
-"""Per test. For a longer run: FUZZ_EXAMPLES=10000 scripts/test tests/test_fuzz.py"""
+"""Per test. For a longer run: FUZZ_EXAMPLES=10000 scripts/test tests/server/test_fuzz.py"""
 fuzz_settings = settings(
     max_examples=EXAMPLES, deadline=None, suppress_health_check=[*HealthCheck], database=None
 )

@@ -15,7 +15,7 @@ from coord.agent.cli import agent
 from coord.cli.main import cli
 from coord.daemon.main import main as daemon
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PROGRAMS = {"coordctl": cli, "coord-agent": agent, "coordd": daemon}
 COMMAND = re.compile(
     r"(?P<before>^|: |`|)(?<![\w/@.-])(?P<program>coordctl|coord-agent|coordd) "

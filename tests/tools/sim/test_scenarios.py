@@ -1,7 +1,7 @@
-"""Each transcript in tests/scenarios matches what the simulator does.
+"""Each transcript in tests/tools/sim/scenarios matches what the simulator does.
 
-After an intended change, run `COORD_REWRITE_SCENARIOS=1 pytest tests/sim/test_scenarios.py` and
-review the diff.
+After an intended change, run
+`COORD_REWRITE_SCENARIOS=1 pytest tests/tools/sim/test_scenarios.py` and review the diff.
 """
 
 import os
@@ -11,7 +11,7 @@ import pytest
 
 from tools.sim.scenario import Scenario, replay
 
-SCENARIOS = sorted((Path(__file__).parent.parent / "scenarios").glob("*.txt"))
+SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 
 @pytest.mark.slow

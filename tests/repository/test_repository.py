@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 DIRECTORIES = ("coord", "examples", "scripts", "tools", "tests", "proto", "docs", "deploy", ".ci")
 GENERATED = (ROOT / "coord/api/v1", ROOT / "coord/store/v1")
 

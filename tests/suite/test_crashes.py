@@ -37,7 +37,7 @@ def test_the_report_has_the_stacks_of_a_hang_and_of_a_crash(tmp_path):
     (tmp_path / "test_ends.py").write_text(TESTS)
     options = "-p xdist -p tests.support.crashes -n 1 --dist loadfile --basetemp temporary"
     settings = "-o faulthandler_timeout=2 -o faulthandler_exit_on_timeout=true --list-failures=list"
-    root = str(Path(__file__).parents[1])
+    root = str(Path(__file__).parents[2])
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options.split(), *settings.split()],
         cwd=tmp_path,

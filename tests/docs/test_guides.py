@@ -19,7 +19,7 @@ from tools.vm.manual import section
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 BY_HAND = "how-to/maintain-manually.md"
 TIMEOUT_S = 100
 

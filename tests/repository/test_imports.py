@@ -26,7 +26,7 @@ def test_there_is_no_import_cycle(package):
 
 
 def test_the_agent_keeps_its_layers_also_for_type_checkers():
-    project = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())
     contracts = {one["id"]: one for one in project["tool"]["importlinter"]["contracts"]}
     layers = [set(layer.split(" | ")) for layer in contracts["agent-layers"]["layers"]]
     graph = grimp.build_graph("coord", cache_dir=None)

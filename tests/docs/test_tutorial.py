@@ -16,7 +16,7 @@ import pytest
 
 pytestmark = pytest.mark.slow
 
-PAGE = Path(__file__).parent.parent / "docs/tutorial/first-failover.md"
+PAGE = Path(__file__).parents[2] / "docs/tutorial/first-failover.md"
 TIMEOUT_S = 30
 END = "end of command, status "
 REPEATABLE = ("cat ", "tail ", "coordctl status", "coordctl explain", "coordctl history")

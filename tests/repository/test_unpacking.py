@@ -8,7 +8,7 @@ import pytest
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("apt", "cc")]
 
-FUNCTIONS = Path(__file__).parents[1] / "scripts/debian.sh"
+FUNCTIONS = Path(__file__).parents[2] / "scripts/debian.sh"
 
 
 def add_package(mirror, name, path, source, *cc_options, depends=""):

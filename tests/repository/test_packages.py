@@ -19,7 +19,7 @@ from coord.deployment.package import build_package
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "deploy"
 UNITS = ["coordd@.service", "coord-agent@.service", "coord-router@.service"]
 PROGRAMS = ("coordd", "coordctl", "coord-agent")
