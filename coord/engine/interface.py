@@ -114,7 +114,7 @@ class PeerStatus:
     """On the leader: the `engine_s` send time of the newest message that the peer replied to."""
 
 
-class Leadership(NamedTuple):
+class LeaderStatus(NamedTuple):
     """This node's view of who the leader is. It may be stale, so it never grants authority."""
 
     is_leader: bool
@@ -232,7 +232,7 @@ class Engine(Protocol):
         None: there is no lease."""
         ...
 
-    def leadership(self) -> Leadership:
+    def leadership(self) -> LeaderStatus:
         """The part of `status` that every step needs, at a tenth of the cost. Only steps change
         it."""
         ...

@@ -37,7 +37,7 @@ from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
 from coord.node.interface import Header, MemberFacts, MemberStream
-from coord.node.leader import LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.receipts import Shown
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
@@ -348,7 +348,7 @@ class Coordinator:
         busy = [one.busy_with_members for one in self.nodes()]
         is_busy = report.busy_with_members or 2 * sum(busy) > len(busy)
         self._calm_reports = 0 if is_busy else self._calm_reports + 1
-        self._replica.leader.busy = self._calm_reports < CALM_REPORTS
+        self._replica.leader.context.busy = self._calm_reports < CALM_REPORTS
         self._replica.add_to_report(report)
         report.stopping = self.draining
         report.handover_terms.extend(self._handover_terms)
@@ -591,7 +591,7 @@ class Coordinator:
 
     @property
     def router_reports(self) -> RouterReports:
-        return self._replica.leader.planner.router_reports
+        return self._replica.leader.router_reports
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         if session not in self.state.sessions:

@@ -8,7 +8,7 @@ from coord.core.ids import Handle
 from coord.core.planning.ranking import NO_REPORT, why_unfit
 from coord.core.state import State
 from coord.engine.interface import RaftRole
-from coord.node.leader import Leader
+from coord.node.leader.role import Leader
 from coord.store.v1 import peer_pb2
 
 

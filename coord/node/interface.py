@@ -256,7 +256,7 @@ class Coordinator(Protocol):
 
     @property
     def router_reports(self) -> RouterReports:
-        """Valid only on the leader."""
+        """Raises NotLeader on other nodes."""
         ...
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:

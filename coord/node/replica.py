@@ -37,7 +37,9 @@ from coord.node.addresses import NodeAddresses
 from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
-from coord.node.leader import Leader, LeaderOutput, LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
+from coord.node.leader.proposer import LeaderOutput
+from coord.node.leader.role import Leader
 from coord.node.pending import PendingRequests
 from coord.node.request_series import RequestSeries
 from coord.node.taken import is_urgent
@@ -178,7 +180,7 @@ class Replica:
         }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()
-        self.leader.renewals = RenewalTimes()
+        self.leader.context.renewals = RenewalTimes()
         for handle, session in self.state.sessions.items():
             index, _ = self.state.renewed[handle]
             self.leases.opened(handle, index, now_ms, session.ttl_ms, session.drift_ppm)
@@ -195,7 +197,7 @@ class Replica:
             return None if answer is None else peer_pb2.Envelope(raft=answer)
         message = envelope.talk
         if message.HasField("node_report"):
-            self.leader.peer_levels[peer] = message.node_report.feature_level
+            self.leader.context.levels.peer_levels[peer] = message.node_report.feature_level
             self.addresses.on_report(peer, message.node_report.api)
             self._engine.observe_report(peer, message.node_report)
             leads = (
@@ -217,7 +219,9 @@ class Replica:
         self._engine.connected(peer)
 
     def disconnected(self, peer: NodeName) -> None:
-        self.leader.peer_levels.pop(peer, None)  # It may restart with another version.
+        self.leader.context.levels.peer_levels.pop(
+            peer, None
+        )  # It may restart with another version.
         self.cluster_clock.disconnected(peer)
         self._engine.disconnected(peer)
 
@@ -510,7 +514,7 @@ class Replica:
             check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
         self._track_events(events, appended_ms)
-        self.leader.renewals.applied(self.state, command, events)
+        self.leader.context.renewals.applied(self.state, command, events)
         self.leader.observe(self.state, events, self._now_ms())
         return events
 

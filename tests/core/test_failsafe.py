@@ -135,8 +135,8 @@ def test_a_new_incarnation_waits_for_the_limit(abandoned):
 
 def test_a_leader_that_has_restarted_waits_for_the_whole_limit_again(abandoned):
     abandoned.advance_ms(LIMIT_MS - 1000)
-    abandoned.planner = type(abandoned.planner)()
-    abandoned.planner.start(abandoned.view)
+    abandoned.planner.former_waits.since_ms.clear()
+    abandoned.restart_planner()
     abandoned.advance_ms(LIMIT_MS)
     assert record(abandoned).former_term == 1
     abandoned.advance_ms(200)
@@ -208,7 +208,7 @@ def test_after_a_restore_no_member_can_end_the_wait(group):
     group.state = restore_state(group.state, "restored", 1)
     group.state.quiet_ms, group.index = 0, group.state.applied
     group.leases.clear()
-    group.planner.start(group.view)
+    group.restart_planner()
     register(group, "b")
     report(group, "b", lowest_term=2**50)
     assert group.primary() == ""
@@ -221,7 +221,7 @@ def test_after_a_restore_hold_follows_a_quiet_period_that_outlasts_the_limit(gro
     group.state = restore_state(group.state, "restored", 1)
     group.state.quiet_ms, group.index = 2 * LIMIT_MS, group.state.applied
     group.leases.clear()
-    group.planner.start(group.view)
+    group.restart_planner()
     register(group, "b")
     group.advance_ms(2 * LIMIT_MS + 400, alive=["b"])
     assert (group.state.quiet_ms, group.primary()) == (0, "")

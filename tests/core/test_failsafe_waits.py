@@ -87,7 +87,7 @@ def restore(cluster, groups=()):
     cluster.state = restore_state(cluster.state, "restored", 1, groups=groups)
     cluster.index = cluster.state.applied
     cluster.leases.clear()
-    cluster.planner.start(cluster.view)
+    cluster.restart_planner()
 
 
 # ---- proof ----

@@ -39,7 +39,7 @@ class Service:
         """Of the members that are running."""
         self.releases = True
         self.numbers = count(1)
-        self.leader.replica.leader._propose(RaiseLevel(level=level))
+        self.leader.replica.leader.context.proposer.propose(RaiseLevel(level=level))
         self.do(PutGroup, name=name, spec=GroupSpec(release_timeout_ms=600, **spec))
 
     @property

@@ -18,11 +18,15 @@ from coord.core.serving import slot_state
 from coord.core.state import Cause, Group, GroupSpec, Opening, State
 from coord.engine.interface import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
-from coord.node import leader as module
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import URGENT_MS, HeartbeatBuffer
 from coord.node.interface import MemberFacts
-from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, LeaderOutput, LeaderPhase
+from coord.node.leader import leadership as module
+from coord.node.leader.bootstrap import LEVEL_WAIT_MS
+from coord.node.leader.leadership import COLLECT_MS, LeaderPhase
+from coord.node.leader.proposer import RETRY_MS, LeaderOutput
+from coord.node.leader.role import Leader
+from coord.node.leader.rollback_check import RECONNECT_MS
 from coord.node.receipts import REQUEST_ID
 from coord.store.v1.peer_pb2 import Beats, Held
 from coord.wire.commands import encode_command
@@ -97,7 +101,7 @@ class Node(Log):
     @property
     def output(self):
         """What `take_output` would return."""
-        return self.leader._output
+        return self.leader.context.proposer.output
 
     @property
     def declined(self):
@@ -203,9 +207,24 @@ def test_a_new_term_starts_without_the_state_of_the_last(elected_again):
         LeaderPhase.CATCHING_UP if elected_again else LeaderPhase.FOLLOWING
     )
     assert node.declined == [("n2", "r", NotLeader)]
+    assert (node.due_in_ms, node.leader.reports) == (None, {})
+    assert node.reach(LeaderPhase.ACTIVE).step(WINDOW_MS) == []
     view = node.leader.view(node.state)
     assert not any((view.reports, view.probes, view.reported, view.opened_ms, view.owner_progress))
-    assert node.due_in_ms is None
+
+
+def test_calls_that_outlast_a_leadership_leave_nothing_behind():
+    node = active()
+    before = node.leader.facts(2)
+    node.engine.follow("n2")
+    node.update()
+    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
+    node.leader.await_promotable(2)
+    node.held("n2", handles=[2], sequences=[1])
+    assert node.leader.facts(2) == before
+    for query in (lambda: node.leader.view(node.state), lambda: node.leader.router_reports):
+        with pytest.raises(NotLeader):
+            query()
     assert node.reach(LeaderPhase.ACTIVE).step(WINDOW_MS) == []
 
 
@@ -238,7 +257,7 @@ def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
         assert (node.step(1), node.leader.phase) == ([], LeaderPhase.COLLECTING)
         assert "group 'f' uses failsafe mode" in node.output.decisions[0]
         node.apply(*node.step(COLLECT_MS))
-    node.leader.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
+    node.leader.context.levels.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
     assert node.step() == [c.RaiseLevel(level=FAILSAFE_LEVEL)]
     node.apply(c.RaiseLevel(level=FAILSAFE_LEVEL))
     [found] = node.step()
@@ -254,7 +273,7 @@ def test_a_cluster_is_founded_with_a_later_setting_only_at_its_feature_level(in_
     node.state = State(applied=1)
     assert node.reach(LeaderPhase.CATCHING_UP).step(LEVEL_WAIT_MS - 1) == []
     if in_time:
-        node.leader.peer_levels = {"n2": FEATURE_LEVEL, "n3": FEATURE_LEVEL}
+        node.leader.context.levels.peer_levels = {"n2": FEATURE_LEVEL, "n3": FEATURE_LEVEL}
         node.apply(*node.step())
     assert node.step(1) == [c.Found(settings=later if in_time else SETTINGS, at_ms=WALL_MS)]
 
@@ -279,7 +298,9 @@ def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
 def test_the_feature_level_is_raised_to_what_every_node_supports(present, peer, raised):
     node = active()
     node.state.feature_level = present
-    node.leader.peer_levels = {"n2": FEATURE_LEVEL + 1} | ({"n3": peer} if peer else {})
+    node.leader.context.levels.peer_levels = {"n2": FEATURE_LEVEL + 1} | (
+        {"n3": peer} if peer else {}
+    )
     expected = [c.RaiseLevel(level=raised)] if raised else []
     assert [node.step(ms) for ms in (0, RETRY_MS - 1, 1)] == [expected, [], expected]
 
@@ -294,7 +315,7 @@ def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
 def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
     node = Node(uid="new").reach(LeaderPhase.COLLECTING)
     node.state.feature_level = FAILSAFE_LEVEL
-    node.leader.peer_levels.update(n2=FEATURE_LEVEL, n3=FAILSAFE_LEVEL)
+    node.leader.context.levels.peer_levels.update(n2=FEATURE_LEVEL, n3=FAILSAFE_LEVEL)
     node.engine.peers = tuple(PeerStatus(name, True, 0, 0) for name in ("n2", "n3"))
     assert not any(isinstance(command, c.RaiseLevel) for command in node.step())
 
@@ -400,7 +421,6 @@ def starting(phase=LeaderPhase.ACTIVE):
     node.primary, node.standby = (node.join(name, reports_serving=True) for name in "ab")
     grant = c.Grant(group="g", slot=0, judged_term=0, judged_owner=0, to=1)
     node.apply(c.Transfer(grants=(grant,), at_ms=WALL_MS - 40))
-    node.leader._step_down()
     return node.reach(phase)
 
 
@@ -633,7 +653,7 @@ def test_the_view_has_the_timers_of_the_planner():
     node.end(node.primary)
     view = node.leader.view(node.state)
     assert (view.vacant_ms, view.opened_ms) == ({("g", 0): 30}, {})
-    assert view.former_since_ms is node.leader.planner.former_since_ms
+    assert view.former_since_ms is node.leader.context.former_waits.since_ms
 
 
 # ---- requests ----
@@ -727,9 +747,19 @@ def test_only_the_first_leader_after_a_start_lets_receipts_overtake_newcomers(ha
     if has_followed:
         assert node.step() == [newcomer]
         return
-    assert (node.step(), node.due_in_ms) == ([], module.RECONNECT_MS)
+    assert (node.step(), node.due_in_ms) == ([], RECONNECT_MS)
     lost = receipts.issue(replace(node.state, highest_term=5))
     node.leader.add_request("n2", REQUEST_ID, receipts.issue(node.state))
     node.leader.add_request("n3", REQUEST_ID, lost)
     check = c.CheckReceipt(receipt=lost, at_ms=WALL_MS)
-    assert node.step(module.RECONNECT_MS) == [check, newcomer]
+    assert node.step(RECONNECT_MS) == [check, newcomer]
+
+
+def test_a_second_election_does_not_shorten_the_wait_for_receipts():
+    node = Node()
+    node.apply(c.RaiseLevel(level=FEATURE_LEVEL, receipt_key=b"key"))
+    node.reach(LeaderPhase.ACTIVE).engine.follow("n2")
+    node.step(100)
+    newcomer = c.Open(request_id="r", opening=Opening(id=b"x", group="g", member="x"))
+    node.reach(LeaderPhase.ACTIVE).request(newcomer)
+    assert (node.step(RECONNECT_MS - 101), node.step(1)) == ([], [newcomer])

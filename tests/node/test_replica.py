@@ -10,7 +10,7 @@ from coord.core.state import Cause, GroupSpec
 from coord.errors import ConfigError, TooMuch
 from coord.node import heartbeats, pending
 from coord.node import replica as replica_module
-from coord.node.leader import LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
 
 
 def follower_of(replicas):

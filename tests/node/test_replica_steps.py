@@ -232,10 +232,13 @@ def test_other_messages_are_handed_on_once_and_their_queue_is_bounded(node, monk
     assert first.peer_messages == [("n2", Talk(node_report={"feature_level": 4}))]
     assert first.unknown_sessions == [b"x", b"y"]
     assert (second.peer_messages, second.unknown_sessions) == ([], [])
-    assert node.replica.leader.peer_levels == {"n2": 4}
+    assert node.replica.leader.context.levels.peer_levels == {"n2": 4}
     for _ in range(2):
         node.replica.disconnected("n2")
-    assert (node.replica.leader.peer_levels, node.engine.calls[-1]) == ({}, ("disconnected", "n2"))
+    assert (node.replica.leader.context.levels.peer_levels, node.engine.calls[-1]) == (
+        {},
+        ("disconnected", "n2"),
+    )
 
 
 def test_the_next_step_is_due_for_the_engine_the_lease_clock_or_a_new_role(node):

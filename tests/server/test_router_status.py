@@ -88,7 +88,7 @@ async def test_a_move_waits_for_a_live_router_as_the_group_allows(serving, relea
         env.node.move()
         for second in range(2 * request_s + 2):
             if second == 7:
-                env.node.planner.start(env.node.view())  # A new leader has no status yet.
+                env.node.restart_planner()  # A new leader has no status yet.
             assert env.node.waits
             env.node.pass_ms(1000)
             await send(env, to="primary")
@@ -201,7 +201,7 @@ async def test_a_new_leader_changes_no_target_before_it_has_heard_all(serving, r
     async with serving(Node()) as env:
         await actions(env)
         env.node.reported = reported
-        env.node.planner.start(env.node.view())
+        env.node.restart_planner()
         assert await actions(env, "b") == "keep send keep"
 
 
@@ -211,7 +211,7 @@ async def test_a_new_leader_changes_no_target_before_it_has_heard_all(serving, r
 async def test_a_withdrawal_is_answered_when_no_router_uses_the_member_and_lapses(serving):
     async with serving(Node()) as env:
         await actions(env)
-        env.node.planner.start(env.node.view())
+        env.node.restart_planner()
         for using in ("bc", "c"):
             assert not (await withdraw(env, "b")).drained
             assert await actions(env, using) == "keep drain send"

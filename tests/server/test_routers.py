@@ -125,7 +125,7 @@ async def test_a_router_on_slow_hosts_may_be_silent_for_longer(serving):
 def test_a_new_leader_gives_each_router_a_full_lease():
     node = Node("r1")
     node.pass_ms(LEASE_MS - 100)
-    node.planner.start(node.view())
+    node.restart_planner()
     node.pass_ms(LEASE_MS - 100)
     assert node.routers == ["r1"]
     node.pass_ms(200)
@@ -238,7 +238,7 @@ def test_a_new_leader_does_not_start_the_wait_again():
     node = Node("r1")
     node.switch()
     node.pass_with_routers(DRAIN_TIMEOUT_MS - 1000)
-    node.planner.start(node.view())
+    node.restart_planner()
     node.pass_with_routers(1000)
     assert len(node.asked) == 1
 

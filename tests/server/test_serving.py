@@ -48,7 +48,7 @@ async def release(node):
 async def explain_start(cluster):
     leader = cluster.leader
     renew = Renew(serving=(Serving(handle=slot(leader).owner, not_serving="no licence"),))
-    leader.coordinator._replica.leader._propose(renew)
+    leader.coordinator._replica.leader.context.proposer.propose(renew)
     await leader.coordinator.read_barrier()
 
 

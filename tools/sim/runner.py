@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from coord.core.ids import GroupName
-from coord.node.leader import LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
 from tools.sim.checks.clocks import check_clocks
 from tools.sim.checks.lock_blocks import check_kept_slots
 from tools.sim.checks.minority import MinorityPhase

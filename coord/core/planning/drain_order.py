@@ -17,13 +17,17 @@ POLL_MS = 1_000
 class DrainQueue:
     def __init__(self) -> None:
         self.current: GroupName | None = None
+        """The last group that was allowed to move. It stays here after its move."""
         self.waiting: dict[GroupName, None] = {}
+        """The groups that were told to wait, in that order. `current` is not among them."""
         self._since_ms = MonoMs(0)
+        """The timeout counts from here: when `current` began, or was last seen releasing a slot."""
         self._since_index = LogIndex(0)
+        """The last applied entry when `current` began. Only a later transition is its move."""
 
     def may_leave(self, view: View, name: GroupName) -> bool:
         """Whether this group may move now. If not, it is queued."""
-        if self.current not in (None, name) and not self._has_moved(view, self.current):
+        if self.current and self.current != name and not self._has_moved(view, self.current):
             self.waiting[name] = None
             return False
         if self.current != name:
@@ -32,9 +36,9 @@ class DrainQueue:
         self.waiting.pop(name, None)
         return True
 
-    def _has_moved(self, view: View, name: GroupName | None) -> bool:
+    def _has_moved(self, view: View, name: GroupName) -> bool:
         """Whether the group's new owners serve, or the wait has timed out."""
-        group = view.state.groups.get(name or GroupName(""))
+        group = view.state.groups.get(name)
         if group is None:
             return True
         now_ms = view.leases.now_ms

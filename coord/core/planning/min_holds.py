@@ -16,7 +16,9 @@ class MinHoldTimers:
 
     def __init__(self, last_inherited: Term = Term(0)) -> None:
         self._last_inherited = last_inherited
+        """The highest term that was granted before these timers began."""
         self._seen_ms: dict[GroupName, dict[Term, MonoMs]] = {}
+        """When each grant that still has a minimum hold was first seen, on the lease clock."""
 
     def forget(self, name: GroupName) -> None:
         self._seen_ms.pop(name, None)

@@ -38,7 +38,7 @@ from coord.core.events import (
     TakenOver,
 )
 from coord.core.fsm.transfers import must_hold
-from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
+from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
 from coord.core.levels import IDENTITY_LEVEL
 from coord.core.locks import is_dormant, without_dormant
 from coord.core.planning import downtime, moves, not_serving, routers
@@ -49,6 +49,7 @@ from coord.core.planning.assignment import (
     choose,
 )
 from coord.core.planning.drain_order import DrainQueue
+from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.min_holds import MinHoldTimers
 from coord.core.planning.router_reports import REPETITION_MS, RouterReports
 from coord.core.planning.view import View
@@ -69,6 +70,9 @@ VERDICTS_RECORDED = 16
 """The most verdicts stored with a transition. Each group's history holds 200 transitions."""
 PRUNE_ABOVE = 1_000
 """How many release requests are tracked before the completed ones are pruned."""
+CLUSTER = GroupName("")
+"""The key for the wakeups and decisions that belong to no single group: the expiry of standbys,
+and the end of the quiet period. No group can have this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,8 +87,10 @@ class _ReleaseTimers:
 
     def __init__(self) -> None:
         self._requested_ms: dict[tuple[GroupName, SlotIndex, LogIndex, bool], MonoMs] = {}
-        """By the request's log index, and whether it was waiting for routers."""
+        """When each stage of a request was first seen. The log index tells a slot's requests apart.
+        The last part is True for the wait for routers, and False for the wait for the owner."""
         self._prune_at = PRUNE_ABOVE
+        """Completed requests stay until there are more entries than this."""
 
     def start(self, group: GroupName, index: SlotIndex, slot: Slot, now_ms: MonoMs) -> MonoMs:
         """Starts the timer for a request if it is new, and again when its wait for routers has
@@ -146,63 +152,67 @@ class _ReleaseTimers:
 
 
 class Planner:
-    """Tracks which groups need to be checked, and when. All other input is in the `View`."""
+    """Tracks which groups need to be checked, and when. All other input is in the `View`.
 
-    def __init__(self) -> None:
-        self._dirty: dict[GroupName, None] = {}
-        self._dormant: dict[GroupName, None] = {}
+    A leader creates one when it becomes active, and another after a rollback. A new planner checks
+    every group, and its timers start from zero. All times are on the lease clock. A dict whose
+    values are None is a queue without duplicates.
+    """
+
+    def __init__(self, state: State, now_ms: MonoMs, former_waits: FormerWaits) -> None:
+        self.started_ms = now_ms
+        """No timer of this planner covers the time before this (see `downtime`)."""
+        names = without_dormant(state)
+
+        # Which groups to check.
+        self._dirty: dict[GroupName, None] = dict.fromkeys((*names, *state.awaited))
+        """Groups that have changed or whose wakeup has come. A deleted group also passes through
+        here, which removes its timers."""
+        self._dormant = {name: None for name in state.groups if name not in self._dirty}
         """Dormant groups that are due. Thousands can be at once, so they come after `_dirty`."""
+        self._wakeup_of: dict[GroupName, MonoMs] = {}
+        """When to check each group even without an event. Only the earliest time is kept, because
+        that check asks for the later ones again."""
+        self._wakeups: list[tuple[MonoMs, GroupName]] = []
+        """A heap with every entry of `_wakeup_of`. Replaced entries stay, and are skipped."""
+        self._more_expired = False
+        """The last pass left expired owners for the next one, which is therefore due at once."""
+
+        # Decisions that are on their way through the log.
+        self._decided_ms: dict[GroupName, MonoMs] = {}
+        """A group gets no further decision until RETRY_MS after this time, or until it changes.
+        It is the time of the last decision, or a later one if many owners expired together."""
         self._ending_holds: set[GroupName] = set()
         """Dormant groups with a decision that is neither applied nor due again. While there are
         GROUPS_PER_PASS, the others wait, so that renewals do not queue behind their entries."""
-        self._wakeups: list[tuple[MonoMs, GroupName]] = []
-        self._wakeup_of: dict[GroupName, MonoMs] = {}
-        """Each group's earliest timer. Later ones are set again when it fires."""
-        self._decided_ms: dict[GroupName, MonoMs] = {}
-        """Groups with a decision that has not been applied yet."""
-        self._releases = _ReleaseTimers()
-        self._drain_queue = DrainQueue()
-        self._min_holds = MinHoldTimers()
-        self.router_reports = RouterReports()
-        self.started_ms = MonoMs(0)
+
+        # What the rules wait for.
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
-        self._more_expired = False
-        """The last pass left expired sessions for the next one."""
-        self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
+        """Since when each slot is seen without an owner; a group's `hold` counts from then. It
+        starts only after a restore's quiet period, and a hold starts again when a former primary
+        has stopped, because the old owner may work until then."""
         self._quiet_until_ms: MonoMs | None = None
-        self.former_since_ms: dict[GroupName, tuple[tuple[Term, int], MonoMs]] = {}
-        """Each group's former term in failsafe mode with the length of its wait, and when this
-        node first saw them, also as a follower."""
+        """When to propose the end of a restore's quiet period, or to repeat that. None: no pass
+        has seen such a period."""
+        self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
+        """For each group's automatic handovers and its pause. They last until it is deleted."""
+        self._releases = _ReleaseTimers()
+        """For `release_timeout`, and for the wait for routers that precedes it."""
+        self._drain_queue = DrainQueue()
+        """Shared by all groups, so that they leave a drained zone one at a time."""
+        self._min_holds = MinHoldTimers(state.last_term)
+        """For the minimum holds of locks. Terms up to this one were granted before it began."""
+        self.router_reports = RouterReports()
+        """Filled by the API's handlers. The planner expires and awaits routers by it."""
+        self.router_reports.complete_at_ms = MonoMs(now_ms + REPETITION_MS)
+        self.former_waits = former_waits
+        """The only state that outlives a planner. It belongs to the node."""
+
+        former_waits.follow_all(state, now_ms)
+        for group in (state.groups[name] for name in names):
+            self._update_slot_timers(state, group, range(len(group.slots)), now_ms)
 
     # ---- input ----
-
-    def start(self, view: View) -> None:
-        """Resets the planner when this node becomes leader: all groups are checked, and all waits
-        restart except those for former primaries."""
-        former_since_ms = self.former_since_ms
-        self.__init__()  # type: ignore[misc]
-        self.former_since_ms = former_since_ms
-        self.started_ms = view.leases.now_ms
-        self._min_holds = MinHoldTimers(view.state.last_term)
-        for name in list(former_since_ms):
-            self.follow_wait(view.state, name, view.leases.now_ms)
-        self.router_reports.complete_at_ms = MonoMs(view.leases.now_ms + REPETITION_MS)
-        names = without_dormant(view.state)
-        self._dirty = dict.fromkeys((*names, *view.state.awaited))
-        self._dormant = {name: None for name in view.state.groups if name not in self._dirty}
-        for group in (view.state.groups[name] for name in names):
-            self._update_slot_timers(view, group, range(len(group.slots)))
-
-    def follow_wait(self, state: State, name: GroupName, now_ms: MonoMs) -> MonoMs:
-        """Returns when the group's wait for a former primary began. A wait that is shortened starts
-        again: it counts from the proof."""
-        group = state.groups.get(name) or state.awaited.get(name)
-        seen, since_ms = self.former_since_ms.pop(name, (None, now_ms))
-        if group and (record := group.failsafe) and record.former_term:
-            wait = (record.former_term, record.former_wait_ms)
-            since_ms = since_ms if seen == wait else now_ms
-            self.former_since_ms[name] = (wait, since_ms)
-        return since_ms
 
     def observe(self, view: View, events: Iterable[Event]) -> None:
         """Marks the groups that applied entries have changed."""
@@ -210,7 +220,7 @@ class Planner:
             match event:
                 case SlotsChanged(name, slots):
                     if (group := view.state.groups.get(name)) is not None:
-                        self._update_slot_timers(view, group, slots)
+                        self._update_slot_timers(view.state, group, slots, view.leases.now_ms)
                     self.touch(name)
                 case GroupChanged(name):
                     self.touch(name)
@@ -242,19 +252,19 @@ class Planner:
         """A member's progress has changed, and with it perhaps who is eligible."""
         self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group)
 
-    def _update_slot_timers(self, view: View, group: Group, slots: Iterable[int]) -> None:
-        now_ms = view.leases.now_ms
-        for index in slots:
-            slot = SlotIndex(index)
+    def _update_slot_timers(
+        self, state: State, group: Group, indexes: Iterable[int], now_ms: MonoMs
+    ) -> None:
+        for index in map(SlotIndex, indexes):
             if index >= len(group.slots):
                 continue
-            state = group.slots[index]
-            if state.owner == NO_SESSION and not view.state.quiet_ms:
-                self.vacant_ms.setdefault((group.name, slot), now_ms)
+            slot = group.slots[index]
+            if slot.owner == NO_SESSION and not state.quiet_ms:
+                self.vacant_ms.setdefault((group.name, index), now_ms)
             else:
-                self.vacant_ms.pop((group.name, slot), None)
-            if state.release is not None:
-                self._releases.start(group.name, slot, state, now_ms)
+                self.vacant_ms.pop((group.name, index), None)
+            if slot.release is not None:
+                self._releases.start(group.name, index, slot, now_ms)
 
     def next_due_ms(self) -> MonoMs | None:
         """When `plan` must run next, even if no event occurs."""
@@ -290,7 +300,7 @@ class Planner:
                 self._min_holds.forget(name)
                 self.vacant_ms.pop((name, SlotIndex(0)), None)
                 self.router_reports.forget_group(name)
-                self.former_since_ms.pop(name, None)
+                self.former_waits.forget(name)
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
                 if now_ms < decided_ms + RETRY_MS:
@@ -305,6 +315,9 @@ class Planner:
                 if is_dormant(view.state, group):
                     self._ending_holds.add(name)
         return decisions
+
+    def _has_pending_decision(self, group: GroupName, now_ms: MonoMs) -> bool:
+        return group in self._decided_ms and now_ms < self._decided_ms[group] + RETRY_MS
 
     def _mark_decided(self, group: GroupName, now_ms: MonoMs) -> None:
         self._decided_ms[group] = now_ms
@@ -323,7 +336,7 @@ class Planner:
         due_ms = self._quiet_until_ms or MonoMs(now_ms + view.state.quiet_ms)
         over = now_ms >= due_ms
         self._quiet_until_ms = MonoMs(now_ms + RETRY_MS) if over else due_ms
-        self._wake_at(self._quiet_until_ms, GroupName(""))
+        self._wake_at(self._quiet_until_ms, CLUSTER)
         message = "the old cluster's leases have expired: slots are granted again"
         command = EndQuiet(at_ms=view.wall_ms, epoch=view.state.settings.epoch)
         return [Decision(command, message)] if over else []
@@ -352,7 +365,7 @@ class Planner:
         decisions: list[Decision] = []
         self._more_expired = False
         for name, due in by_group.items():
-            if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
+            if self._has_pending_decision(name, now_ms):
                 continue
             if len(decisions) >= GROUPS_PER_PASS:
                 self._more_expired = True
@@ -366,8 +379,8 @@ class Planner:
             )
             # Each further expiry delays the commit, and a repetition would delay it more.
             self._mark_decided(name, MonoMs(now_ms + RETRY_MS * min(len(by_group) // 10, 4)))
-        if standbys and now_ms >= self._decided_ms.get(GroupName(""), -RETRY_MS) + RETRY_MS:
-            self._mark_decided(GroupName(""), now_ms)
+        if standbys and not self._has_pending_decision(CLUSTER, now_ms):
+            self._mark_decided(CLUSTER, now_ms)
             command = Transfer(endings=tuple(standbys), at_ms=view.wall_ms)
             decisions.append(Decision(command, f"{len(standbys)} standby sessions expired"))
         return decisions
@@ -420,8 +433,9 @@ class Planner:
             reason = released.reason if released else ""
             if cause == Cause.RELEASED:
                 reason = not_serving.describe_release(view, group.slots[first])
+            lost, age_ms = group.slots[first], unrenewed_ms.get((name, first), 0)
             # The outage began when the old owner should have served, and did not.
-            unserved_ms = not_serving.unserved_ms(view, group.slots[first]) * (cause in OUTAGES)
+            unserved_ms = not_serving.unserved_ms(view, lost) if cause in OUTAGES else 0
             seen = Reasoning(
                 group=name,
                 cause=cause,
@@ -436,7 +450,6 @@ class Planner:
                 actor=released.actor if released else "",
                 verdicts=choice.verdicts[:VERDICTS_RECORDED],
             )
-            lost, age_ms = group.slots[first], unrenewed_ms.get((name, first), 0)
             reasons.append(downtime.of_loss(view, group, lost, causes[first], seen, age_ms))
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
 
@@ -524,12 +537,12 @@ class Planner:
         """Declares the former primary stopped, once this node has itself waited for its limit."""
         record, now_ms = group.failsafe, view.leases.now_ms
         if record is None or not record.former_term:
-            was_awaited = self.former_since_ms.pop(group.name, None) is not None
+            was_awaited = self.former_waits.forget(group.name)
             if was_awaited and group.spec.hold_ms and group.slots[0].owner == NO_SESSION:
                 # `_fill_vacant` starts the hold: now, or after the quiet period of a restore.
                 self.vacant_ms.pop((group.name, SlotIndex(0)), None)
             return []
-        since_ms = self.follow_wait(view.state, group.name, now_ms)
+        since_ms = self.former_waits.follow(view.state, group.name, now_ms)
         if now_ms < since_ms + record.former_wait_ms:
             self._wake_at(MonoMs(since_ms + record.former_wait_ms), group.name)
             return []
@@ -548,7 +561,7 @@ class Planner:
             if slot.owner != NO_SESSION:
                 continue
             vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(index)), now_ms)
-            if must_hold(group, slot.vacant_cause) and group.name in self.former_since_ms:
+            if must_hold(group, slot.vacant_cause) and group.name in self.former_waits.since_ms:
                 continue  # The hold starts when the former primary has stopped.
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
                 self._wake_at(MonoMs(vacant_ms + group.spec.hold_ms), group.name)

@@ -49,7 +49,7 @@ class View:
     former_since_ms: Mapping[GroupName, tuple[tuple[Term, int], MonoMs]] = field(
         default_factory=dict
     )
-    """Each group's former term in failsafe mode, and when this leader first saw it."""
+    """See `FormerWaits.since_ms`."""
     wall_ms: WallMs = WallMs(0)
     """The cluster's time."""
     timeline: Timeline = WITHOUT_STEPS

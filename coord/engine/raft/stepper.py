@@ -19,7 +19,7 @@ from coord.core.nodes import Roster
 from coord.engine.interface import (
     DiskGrade,
     EngineStatus,
-    Leadership,
+    LeaderStatus,
     LogTail,
     RaftRole,
     Ready,
@@ -99,7 +99,7 @@ class Stepper(ABC):
         self._synced = (0, 0)
         """The term and the last index that are known to be on disk."""
         self._failure: BaseException | None = None
-        self._leadership = Leadership(False, None, 0, LogIndex(0))
+        self._leadership = LeaderStatus(False, None, 0, LogIndex(0))
 
     @abstractmethod
     def _create_core(self, replicator: Replicator) -> RaftCore:
@@ -193,7 +193,7 @@ class Stepper(ABC):
         running_ms, raft_term = self._health.running_ms, message.raft_term
         if running_ms < self._settings.append_period_ms or raft_term < self._leadership.raft_term:
             return None
-        self._leadership = Leadership(False, peer, raft_term, LogIndex(0), True)
+        self._leadership = LeaderStatus(False, peer, raft_term, LogIndex(0), True)
         if running_ms >= SYNC_WAIT_MS:
             return None
         reply = peer_pb2.AppendReply(sequence=message.append.sequence)
@@ -269,7 +269,7 @@ class Stepper(ABC):
             elections = replicator.elections
             in_contact = leads or (leader is not None and elections.has_leader_contact())
             lost_s = inf if in_contact else elections.contact_lost_s()
-            self._leadership = Leadership(
+            self._leadership = LeaderStatus(
                 leads, leader, core.term(), LogIndex(core.noop_index()), in_contact, lost_s
             )
             return ready
@@ -356,7 +356,7 @@ class Stepper(ABC):
         self._replicator.backoff.limit_for_lease(lease_ms)
         self._handover.lease_ms = lease_ms
 
-    def leadership(self) -> Leadership:
+    def leadership(self) -> LeaderStatus:
         return self._leadership
 
     @property

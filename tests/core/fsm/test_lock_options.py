@@ -203,7 +203,7 @@ def test_holds_that_end_together_neither_delay_a_waiter_nor_fill_the_log(monkeyp
         cluster.clock_ms += 50
         cluster.leases.read(cluster.clock_ms)
     if election:
-        cluster.planner.start(cluster.view)
+        cluster.restart_planner()
     lost = [one.command for _ in range(5) for one in cluster.planner.plan(cluster.view)]
     assert [one.group for one in lost] == [cluster.group, "held-0", "held-1", "held-2"]
     assert cluster.planner.next_due_ms() > cluster.leases.now_ms
@@ -232,7 +232,7 @@ def test_a_minimum_hold_counts_from_the_grant_and_outlasts_its_holder(end, waite
     cluster.advance_ms(1500, alive="b")
     if end == "election":
         cluster.state = decode_state(encode_state(cluster.state))
-        cluster.planner.start(cluster.view)
+        cluster.restart_planner()
     cluster.advance_ms(950, alive="b")
     assert "minimum hold of 3000 ms" in cluster.take("c").message
     assert "minimum hold" in str(explain(cluster.view, cluster.group))

@@ -26,7 +26,7 @@ def in_a_new_cluster(state: State) -> Harness:
     cluster = Harness()
     cluster.state = restore_state(state, "new", EPOCH)
     cluster.index = cluster.state.applied
-    cluster.planner.start(cluster.view)
+    cluster.restart_planner()
     return cluster
 
 
@@ -70,7 +70,7 @@ def test_a_new_leader_restarts_the_quiet_period(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     new.join("a")
     new.advance_ms(LONGEST_MS - 100, alive=["a"])
-    new.planner.start(new.view)
+    new.restart_planner()
     new.advance_ms(LONGEST_MS - 100, alive=["a"])
     assert new.primary() == ""
     new.advance_ms(200, alive=["a"])

@@ -131,6 +131,6 @@ def test_the_planner_keeps_no_timer_for_a_group_that_is_awaited_no_more():
     later = [state(6, payments(failsafe_ms=10_000))]
     cluster = started(restore_state(state(5), "new", 1, old_data=later))
     cluster.run_planner()
-    assert list(cluster.planner.former_since_ms) == ["payments"]
+    assert list(cluster.planner.former_waits.since_ms) == ["payments"]
     cluster.advance_ms(10_200)
-    assert cluster.planner.former_since_ms == {}
+    assert cluster.planner.former_waits.since_ms == {}

@@ -162,7 +162,7 @@ def test_each_owner_is_refused_once_when_its_own_time_to_release_is_over(
 ):
     if prunes:
         monkeypatch.setattr(module, "PRUNE_ABOVE", -9)
-        cluster.planner.start(cluster.view)
+        cluster.restart_planner()
     start(cluster, slots=4, release_timeout_ms=700, **LONG)
     first, second = ([n for n in range(4) if cluster.primary(n) == member] for member in "ab")
     for at_ms, slots in ((100, first), (200, second[1:])):
@@ -182,7 +182,7 @@ def test_each_owner_is_refused_once_when_its_own_time_to_release_is_over(
 def test_a_new_leader_gives_an_owner_the_whole_time_again(cluster):
     ask(start(cluster, release_timeout_ms=700, **LONG))
     plan(cluster, 600)
-    cluster.planner.start(cluster.view)
+    cluster.restart_planner()
     assert isinstance(plan_exactly_at(cluster, 1300)[0], c.Refuse)
 
 

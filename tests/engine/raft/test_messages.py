@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.commands import SetNodes
 from coord.core.nodes import Node, initial_roster
-from coord.engine.interface import Entry, Leadership, PeerStatus, RaftRole, StateSnapshot
+from coord.engine.interface import Entry, LeaderStatus, PeerStatus, RaftRole, StateSnapshot
 from coord.engine.raft import progress, sending, snapshot_transfer, stepper, syncobj
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
@@ -94,7 +94,7 @@ def test_proposals_are_placed_sent_and_committed_with_the_first_ack(leader):
         Append(previous_index=5, previous_term=2, commit_index=4, acked_index=4, sequence=3)
     ]
     assert leader.step().outbox == []
-    assert leader.engine.leadership() == Leadership(True, "n1", 2, 3, True, inf)
+    assert leader.engine.leadership() == LeaderStatus(True, "n1", 2, 3, True, inf)
 
 
 def test_the_status_of_a_leader_names_each_peers_progress(leader):
@@ -371,7 +371,7 @@ def test_a_reply_states_how_far_the_logs_match(follower, raft_term, append, repl
         reply = reply | {"sequence": 7, "conflict_term": int("reset" in reply)}
         expected = [("n2", Raft(raft_term=term, append_reply=reply))]
     assert ready.outbox == expected
-    assert follower.engine.leadership() == Leadership(False, "n2", term, 0, True, inf)
+    assert follower.engine.leadership() == LeaderStatus(False, "n2", term, 0, True, inf)
 
 
 @pytest.mark.parametrize("kind", ["append", "snapshot_chunk"])

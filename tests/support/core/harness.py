@@ -20,6 +20,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.leases import LeaseClock
+from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
@@ -36,7 +37,7 @@ class Harness:
         self.index = 0
         self.clock_ms = 0
         self.leases = LeaseClock(0)
-        self.planner = Planner()
+        self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
         self.reports: dict[Handle, Report] = {}
         self.probes: dict[Handle, Probe] = {}
         self.opened_ms: dict[Handle, MonoMs] = {}
@@ -127,6 +128,10 @@ class Harness:
                 self.heartbeat(*live)
             self.run_planner()
 
+    def restart_planner(self) -> None:
+        """As when this node is elected again."""
+        self.planner = Planner(self.state, self.leases.now_ms, self.planner.former_waits)
+
     def run_planner(self) -> None:
         """Applies the planner's decisions until it has none."""
         for _ in range(20):
@@ -148,7 +153,7 @@ class Harness:
             reports=self.reports,
             probes=self.probes,
             vacant_ms=self.planner.vacant_ms,
-            former_since_ms=self.planner.former_since_ms,
+            former_since_ms=self.planner.former_waits.since_ms,
             opened_ms=self.opened_ms,
             wall_ms=WallMs(1_700_000_000_000 + self.clock_ms),
         )

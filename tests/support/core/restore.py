@@ -26,6 +26,6 @@ def payments(**spec):
 def started(initial):
     cluster = Harness()
     cluster.state, cluster.index = decode_state(encode_state(initial)), initial.applied
-    cluster.planner.start(cluster.view)
+    cluster.restart_planner()
     cluster.advance_ms(0)
     return cluster

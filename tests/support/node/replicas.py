@@ -12,7 +12,7 @@ from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
 from coord.engine.interface import StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.node.leader import LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
 from coord.node.replica import Effects, Replica
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command

@@ -6,7 +6,7 @@ from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
 from coord.core.fsm.machine import apply
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
-from coord.engine.interface import EngineStatus, Leadership, PeerStatus, RaftRole, Ready
+from coord.engine.interface import EngineStatus, LeaderStatus, PeerStatus, RaftRole, Ready
 from coord.wire.commands import decode_command
 
 SETTINGS = Settings(cluster_id="c", lease_default_ms=2000, drift_ppm=0)
@@ -18,17 +18,17 @@ class ScriptedEngine:
     poll_ms = 50
 
     def __init__(self):
-        self.role = Leadership(False, None, RAFT_TERM, 0)
+        self.role = LeaderStatus(False, None, RAFT_TERM, 0)
         self.peers = (PeerStatus("n2", True, 1), PeerStatus("n3", True, 1))
         self.ready, self.snapshot, self.refusal = Ready(), None, None
         self.commit_index, self.due, self.quorum = 0, 1e9, True
         self.calls, self._proposed = [], []
 
     def lead(self, raft_term=RAFT_TERM, noop_index=1):
-        self.role = Leadership(True, "n1", raft_term, noop_index, True)
+        self.role = LeaderStatus(True, "n1", raft_term, noop_index, True)
 
     def follow(self, leader, lost_s=inf):
-        self.role = Leadership(False, leader, RAFT_TERM, 0, lost_s == inf, lost_s)
+        self.role = LeaderStatus(False, leader, RAFT_TERM, 0, lost_s == inf, lost_s)
 
     def proposed(self):
         """The commands since the last call."""

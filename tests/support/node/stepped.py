@@ -2,7 +2,7 @@
 
 from coord.core import commands as c
 from coord.engine.interface import Entry, Ready, StateSnapshot
-from coord.node.leader import LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
 from coord.node.replica import Replica
 from coord.store.v1.peer_pb2 import Envelope, Talk
 from coord.wire.commands import encode_command

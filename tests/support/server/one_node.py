@@ -32,6 +32,7 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.nodes import Roster, initial_roster
+from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as MemberReport
@@ -112,7 +113,8 @@ class OneNode:
         self.probes: dict[Handle, Probe] = {}
         self.switchover_targets: set[Handle] = set()
         self.leases = LeaseClock(self.clock.ms)
-        self.planner = Planner()
+        self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
+        self.planner.router_reports.complete_at_ms = 0  # It had no predecessor.
         self.listeners: list[Callable[[Sequence[Event]], None]] = []
         self.handler: Callable[[str, bytes, str], Awaitable[bytes]] | None = None
         self._batch: dict[SessionId, tuple[int, Sequence[tuple[int, int]]]] = {}
@@ -147,9 +149,13 @@ class OneNode:
             leases=self.leases,
             reports=self.member_reports,
             probes=self.probes,
-            former_since_ms=self.planner.former_since_ms,
+            former_since_ms=self.planner.former_waits.since_ms,
             wall_ms=WallMs(self.clock.wall_ms()),
         )
+
+    def restart_planner(self) -> None:
+        """As when this node is elected again."""
+        self.planner = Planner(self.state, self.leases.now_ms, self.planner.former_waits)
 
     def _plan(self) -> None:
         for _ in range(20):

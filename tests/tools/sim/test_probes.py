@@ -7,7 +7,7 @@ import pytest
 from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
-from coord.node.leader import Leader
+from coord.node.leader.leadership import Leadership
 from tools.sim.env.rng import SimRandomSource
 from tools.sim.runner import Simulation
 
@@ -23,15 +23,15 @@ def owners(seed: str) -> dict[tuple[str, int, int], str]:
 def test_probe_results_do_not_change_slot_assignment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    expected, rng, view = owners("105"), SimRandomSource("probes"), Leader.view
+    expected, rng, view = owners("105"), SimRandomSource("probes"), Leadership.view
 
-    def probed(leader: Leader, state: State) -> View:
+    def probed(leader: Leadership, state: State) -> View:
         seen = {
             handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(leader, state), probes=seen)
 
-    monkeypatch.setattr(Leader, "view", probed)
+    monkeypatch.setattr(Leadership, "view", probed)
     assert owners("105") == expected
     assert len(expected) > 10

@@ -11,6 +11,7 @@ from coord.core.events import Ended, Opened, Renewed
 from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, SessionId
 from coord.core.leases import LeaseClock
+from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
@@ -25,7 +26,8 @@ class Leader:
     """The state machine and planner as a leader runs them, without a network."""
 
     def __init__(self) -> None:
-        self.state, self.leases, self.planner = State(), LeaseClock(NodeMs(0)), Planner()
+        self.state, self.leases = State(), LeaseClock(NodeMs(0))
+        self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
         self.now_ms = NodeMs(0)
         self.passes_ms: list[float] = []
         self.commit(Found(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
@@ -81,7 +83,7 @@ async def measure(quick: bool) -> dict[str, float]:
     leader.passes_ms.clear()
     tune_gc()  # As every node does.
 
-    leader.planner.start(leader.view)
+    leader.planner = Planner(leader.state, leader.leases.now_ms, FormerWaits())
     whole_ms = leader.plan_until_idle()
     leader.planner.touch(GroupName("group-1"))
     changed_ms = leader.plan_until_idle()

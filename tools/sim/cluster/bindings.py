@@ -29,7 +29,7 @@ from coord.client.transport import endpoints, hedging, pool, survey
 from coord.core import pauses
 from coord.engine.storage import journal
 from coord.errors import CoordError
-from coord.node import leader
+from coord.node.leader import rollback_check
 from coord.system import host_clock
 from tools.sim.env.kernel import START_TIME, TOKEN, current
 from tools.sim.patches import Patches
@@ -45,7 +45,7 @@ INTERVALS = (
     (failsafe_runner, "CLAIM_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
     (hedging, "EXPIRED_PAUSE_MS"),
-    (leader, "RECONNECT_MS"),
+    (rollback_check, "RECONNECT_MS"),
     (pool, "SURVEY_PAUSE_MS"),
     (survey, "STRAGGLERS_S"),
     (hedging, "SPARE_IDLE_MS"),

@@ -8,10 +8,12 @@ from collections.abc import Callable, Iterable, Iterator
 from coord.core.commands import AskRelease, Command, Transfer
 from coord.core.events import Event
 from coord.core.fsm.transfers import is_eligible
+from coord.core.ids import MonoMs
+from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.ranking import FAILED, NO_REPORT
 from coord.core.planning.view import View
-from coord.core.state import Cause, FailoverMode, Group
+from coord.core.state import Cause, FailoverMode, Group, State
 from tools.sim.checks.decisions import check_decision
 from tools.sim.checks.waits import WaitChecker
 
@@ -19,10 +21,16 @@ from tools.sim.checks.waits import WaitChecker
 class CheckedPlanner(Planner):
     """Reports a violation through `fail` for each decision that breaks a rule."""
 
-    fail: Callable[[str], None]
-
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(
+        self,
+        state: State,
+        now_ms: MonoMs,
+        former_waits: FormerWaits,
+        *,
+        fail: Callable[[str], None],
+    ) -> None:
+        super().__init__(state, now_ms, former_waits)
+        self.fail = fail
         self._waits = WaitChecker()
 
     def observe(self, view: View, events: Iterable[Event]) -> None:

@@ -81,7 +81,7 @@ class LimitedNode(SimNode):
             overloaded=self.load.overloaded,
         )
         busy = sum(one.busy_with_members for one in self.reports.values())
-        self.replica.leader.busy = self.load.busy or 2 * busy > len(self.reports)
+        self.replica.leader.context.busy = self.load.busy or 2 * busy > len(self.reports)
         envelope = peer_pb2.Envelope(talk=peer_pb2.Talk(node_report=report))
         for peer in self._options.nodes:
             self._network.send(self.name, peer, envelope)

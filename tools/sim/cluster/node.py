@@ -218,8 +218,7 @@ class SimNode:
         )
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
-        self.replica.leader.planner = planner = CheckedPlanner()
-        planner.fail = self._watcher.fail
+        self.replica.leader.context.new_planner = partial(CheckedPlanner, fail=self._watcher.fail)
         self.replica.start()
         self.identity.join_guard.set_roster_from_log(*self.engine.roster)
 
@@ -429,7 +428,9 @@ class SimNode:
     def link_up(self, peer: NodeName) -> None:
         def connect() -> None:
             self.replica.connected(peer)
-            self.replica.leader.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
+            self.replica.leader.context.levels.peer_levels[peer] = (
+                FEATURE_LEVEL  # As the peer's report would.
+            )
             self.replica.addresses.on_report(peer, self._network.address_of(peer))
 
         self._handle(connect)

@@ -8,11 +8,12 @@ from coord.core import leases
 from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
-from coord.engine.interface import Leadership
+from coord.engine.interface import LeaderStatus
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
-from coord.node.leader import Leader, LeaderPhase
+from coord.node.leader.leadership import LeaderPhase
+from coord.node.leader.role import Leader
 from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
@@ -90,15 +91,11 @@ def stale_receive_time(patches: Patches) -> None:
 
 def decide_before_catching_up(patches: Patches) -> None:
     def follow(
-        original: Original, self: Leader, leadership: Leadership, state: Any, now_ms: int
+        original: Original, self: Leader, status: LeaderStatus, state: Any, now_ms: int
     ) -> Any:
-        result = original(self, leadership, state, now_ms)
-        if (
-            self.phase not in (LeaderPhase.FOLLOWING, LeaderPhase.ACTIVE)
-            and state.settings.cluster_id
-        ):
-            self.phase = LeaderPhase.ACTIVE
-            self.planner.start(self.view(state))
+        result = original(self, status, state, now_ms)
+        if self._leadership and self.phase is not LeaderPhase.ACTIVE and state.settings.cluster_id:
+            self._leadership._activate(state)
         return result
 
     patches.wrap(Leader, "update_phase", follow)

@@ -1,0 +1,119 @@
+"""Founds the cluster, creates the groups of `cluster.toml`, and raises the feature level."""
+
+from coord.core.commands import (
+    Found,
+    RaiseLevel,
+)
+from coord.core.ids import (
+    GroupName,
+    NodeName,
+)
+from coord.core.levels import (
+    FEATURE_LEVEL,
+    IDENTITY_LEVEL,
+    RECEIPT_LEVEL,
+    RECORDED_LEVEL,
+    required_level,
+    without_newer,
+)
+from coord.core.state import Group, Settings, State
+from coord.engine.interface import Engine
+from coord.node.cluster_clock import ClusterClock
+from coord.node.leader.proposer import Proposer, Retry
+
+LEVEL_WAIT_MS = 3000
+"""How long the leader of a cluster without sessions waits for the feature level that a configured
+setting needs, so that the setting and its group exist when the first member joins."""
+
+
+class LevelRaiser:
+    def __init__(
+        self, engine: Engine, proposer: Proposer, cluster_uid: str, receipt_key: bytes
+    ) -> None:
+        """The last two are random values, which this node proposes if the cluster has none."""
+        self._engine = engine
+        self._proposer = proposer
+        self._cluster_uid = cluster_uid
+        self._receipt_key = receipt_key
+        self._retry = Retry()
+        self.peer_levels: dict[NodeName, int] = {}
+        """The feature level that each connected peer has reported. A missing peer counts as 0,
+        because it may return with an older version."""
+
+    def propose_due(self, state: State, now_ms: int) -> None:
+        """Enables the newest rules that all nodes, voting or not, are known to support, and
+        gives a new or restored cluster its UID."""
+        if not self._retry.is_due(now_ms):
+            return
+        peers = self._engine.status().peers
+        level = min([FEATURE_LEVEL, *(self.peer_levels.get(peer.name, 0) for peer in peers)])
+        level = max(level, state.feature_level)
+        needs_uid = level >= IDENTITY_LEVEL and not state.settings.cluster_uid
+        uid = self._cluster_uid if needs_uid else ""
+        if uid or (level >= RECORDED_LEVEL and level > state.feature_level):
+            key = self._receipt_key if level >= RECEIPT_LEVEL else b""
+            command = RaiseLevel(level=level, cluster_uid=uid, receipt_key=key)
+            self._retry.propose(self._proposer, command, now_ms)
+
+
+class Bootstrap:
+    """Proposes, during one leadership, what this node's configuration has and the state lacks."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        groups: tuple[Group, ...],
+        clock: ClusterClock,
+        proposer: Proposer,
+        levels: LevelRaiser,
+    ) -> None:
+        self._settings = settings
+        self._groups = groups
+        self._clock = clock
+        self._proposer = proposer
+        self._levels = levels
+        self._group_levels: dict[GroupName, int] = {}
+        """The feature level that each configured group needs which did not exist at the last
+        `propose_due`."""
+        self._groups_proposed: tuple[Group, ...] = ()
+        """The groups in the latest `Found`. One with other groups need not wait for `retry`."""
+        self.retry = Retry()
+
+    def has_ready_group(self, state: State) -> bool:
+        """Whether the cluster has the feature level of a group that is still to be created."""
+        levels = self._group_levels
+        return bool(levels) and state.feature_level >= min(levels.values())
+
+    def propose_due(self, state: State, now_ms: int, deadline_ms: int) -> bool:
+        """Proposes the cluster settings and new configured groups. True: not applied yet.
+        Until the deadline, it also waits for a feature level that they need."""
+        settings = without_newer(self._settings, state.feature_level)
+        is_incomplete = settings != self._settings and not state.settings.cluster_id
+        if is_incomplete and now_ms < deadline_ms:
+            self._levels.propose_due(state, now_ms)
+            return True
+        new = [group for group in self._groups if group.name not in state.seeded]
+        known = self._group_levels
+        levels = self._group_levels = {
+            group.name: known[group.name] if group.name in known else required_level(group.spec)[0]
+            for group in new
+        }
+        # An older node would create a group without the settings that it does not know.
+        ready = tuple(group for group in new if levels[group.name] <= state.feature_level)
+        if ready or not state.settings.cluster_id:
+            if ready != self._groups_proposed:
+                self._groups_proposed, self.retry = ready, Retry()
+            command = Found(settings=settings, groups=ready, at_ms=self._clock.now_ms())
+            self.retry.propose(self._proposer, command, now_ms)
+            return True
+        if new and not state.sessions and now_ms < deadline_ms:
+            self.retry = Retry()
+            self._levels.propose_due(state, now_ms)
+            return True
+        if new:
+            level, setting = required_level(new[0].spec)
+            self._proposer.log(
+                f"the configured group '{new[0].name}' uses {setting}, and is created when "
+                f"every node has run with feature level {level}: start or upgrade them"
+            )
+        return False
