@@ -1,6 +1,8 @@
 """Measures, in the watchdog's thread, for how long an event loop has been blocked or closed.
 
 The loop's members share this. If each late member probed the loop, they would make it later still.
+Unlike `runtime.lateness`, which records delays to explain and prevent a lost lease, this needs no
+timer in the loop. It runs only while code that should have stopped is watched (`overdue`).
 """
 
 import asyncio

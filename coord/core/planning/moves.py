@@ -54,7 +54,9 @@ class Timers:
     requested: tuple[SlotIndex, Term, MemberId] | None = None
     """The last request, until its outcome is known: slot, term and owner."""
     backoff_ms: int = 0
+    """Doubles whenever an asked owner gets its slot back, and is 0 after a handover succeeds."""
     retry_at_ms: int = 0
+    """When that backoff ends, on the lease clock."""
     pause: tuple[Pause, MonoMs] | None = None
     """The latest pause with an end, and when this leader first saw it."""
     serve: not_serving.ServeTimers = field(default_factory=not_serving.ServeTimers)

@@ -201,7 +201,7 @@ class Planner:
         self._drain_queue = DrainQueue()
         """Shared by all groups, so that they leave a drained zone one at a time."""
         self._min_holds = MinHoldTimers(state.last_term)
-        """For the minimum holds of locks. Terms up to this one were granted before it began."""
+        """For the minimum holds of locks. Inherited ones also count the time before it began."""
         self.router_reports = RouterReports()
         """Filled by the API's handlers. The planner expires and awaits routers by it."""
         self.router_reports.complete_at_ms = MonoMs(now_ms + REPETITION_MS)

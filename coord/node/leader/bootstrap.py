@@ -73,8 +73,8 @@ class Bootstrap:
         self._proposer = proposer
         self._levels = levels
         self._group_levels: dict[GroupName, int] = {}
-        """The feature level that each configured group needs which did not exist at the last
-        `propose_due`."""
+        """The configured groups that were still to be created at the last `propose_due`, and the
+        feature level that each needs."""
         self._groups_proposed: tuple[Group, ...] = ()
         """The groups in the latest `Found`. One with other groups need not wait for `retry`."""
         self.retry = Retry()

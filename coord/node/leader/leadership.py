@@ -192,8 +192,8 @@ class Leadership:
         self._decided_ms: dict[GroupName, int] = {}
         """When each group's latest transfer was proposed, until a move of that group is applied."""
         self._granted_ms: dict[tuple[GroupName, SlotIndex, Term], int] = {}
-        """That time for each applied grant, until its owner reports it as taken. Some never do, so
-        only the newest REQUESTS_MAX are kept."""
+        """When each applied grant was proposed (or else applied), until its owner reports it as
+        taken. Some owners never do, so only the newest REQUESTS_MAX are kept."""
 
     # ---- phases ----
 
@@ -409,7 +409,7 @@ class Leadership:
         ):
             self._node.proposer.log(f"{state.loss}: {state.rollback.outcome}")
             if self.planner:
-                self._activate(state)  # The planner's timers are those of the state before.
+                self._activate(state)  # A new planner, since the old timers no longer apply.
             else:
                 self._node.former_waits.follow_all(state, self._node.leases.now_ms)
         if self.planner:

@@ -28,7 +28,7 @@ class MemberReports:
         """The sequence number of each session's newest report. Reports can arrive out of order
         through different nodes. The health of a session without an entry is unknown."""
         self.reports: dict[Handle, Report] = {}
-        """The newest report of each session in `sequences`, unless all of its were empty."""
+        """The newest report of each session that has ever sent one that was not empty."""
         self.probes: dict[Handle, Probe] = {}
         """The latest result of probing each member's address. It is shown, but decides nothing."""
         self.opened_ms: dict[Handle, MonoMs] = {}

@@ -2,6 +2,8 @@
 members only while it can.
 
 A late loop with few members is not overloaded in this sense: fewer heartbeats would not help it.
+So this keeps an average that limits the weight of one long delay, whereas the SDK's
+`coord.client.runtime.lateness` records each delay in full.
 """
 
 import asyncio
