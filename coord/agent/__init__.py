@@ -32,7 +32,8 @@ requires both of the following:
 A broken connection, a missing agent, a failed check, an error while inspecting a process, and state
 from another boot or directory prove nothing. In those cases the lease expires as usual.
 
-Read `supervisor.py` first (the rules, as a pure state machine), then `member.py` (which executes
-them), `handoff.py`, `process/jobs.py` (the guardian's logic), `parent.py` and `witness/monitor.py`.
+Read `supervisor/machine.py` first (the rules, as a pure state machine), then `member/managed.py`
+(which executes them), `member/handoff.py`, `process/jobs.py` (the guardian's logic), `parent.py`
+and `witness/monitor.py`.
 Database support starts at `databases/__init__.py`.
 """

@@ -17,7 +17,8 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor.actions import Action, Grant, SetKillDeadline, Start, Stop
-from coord.agent.supervisor.machine import Rules, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.settings import Rules
 from coord.client import aio, records
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id

@@ -9,7 +9,8 @@ from coord.agent.databases.checks.examination import Examination
 from coord.agent.member.pending_settings import PendingSettings
 from coord.agent.member.program import ProgramRunner
 from coord.agent.process.guardian_client import GuardedProcess
-from coord.agent.supervisor.machine import Phase, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.state import Phase
 from coord.api.v1 import types_pb2
 from coord.errors import CoordError
 from coord.system.timeouts import scaled

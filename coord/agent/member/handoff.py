@@ -8,7 +8,8 @@ from typing import Any, Self
 from coord.agent.failsafe import FailsafeState
 from coord.agent.member.pending_settings import PendingSettings
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.supervisor.machine import Supervisor, SupervisorHandoff
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.state import SupervisorHandoff
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.lease.handoff import SessionHandoff
 from coord.core.replication import Replication, ReplicationState

@@ -38,7 +38,9 @@ from coord.agent.supervisor.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.supervisor.machine import ADDRESS_CHECK, CheckRule, Phase, Rules, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
+from coord.agent.supervisor.state import Phase
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.lease.tracker import LeaseTracker

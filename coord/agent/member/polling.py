@@ -12,7 +12,8 @@ from coord.agent.member.program import ProgramRunner
 from coord.agent.member.session import GroupSession
 from coord.agent.member.tasks import BackgroundTasks
 from coord.agent.supervisor.actions import Apply
-from coord.agent.supervisor.machine import Phase, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.state import Phase
 from coord.core.replication import Replication, ReplicationState
 from coord.interfaces import Clock
 from coord.system.timeouts import scaled

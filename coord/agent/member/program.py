@@ -17,7 +17,8 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
 from coord.agent.supervisor.actions import Apply, Grant, RoleChange
-from coord.agent.supervisor.machine import Hang, Phase, Supervisor
+from coord.agent.supervisor.machine import Hang, Supervisor
+from coord.agent.supervisor.state import Phase
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE

@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from coord.agent.databases.replication.leaving import LeavingStandby
 from coord.agent.supervisor.actions import Apply
-from coord.agent.supervisor.machine import Phase, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.state import Phase
 from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import shorten
 from coord.core.restarts import RestartNotice, RestartStatus

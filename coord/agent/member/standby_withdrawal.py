@@ -5,7 +5,8 @@ from collections.abc import Callable
 
 from coord.agent.member.program import ProgramRunner
 from coord.agent.member.session import GroupSession
-from coord.agent.supervisor.machine import Phase, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.state import Phase
 
 
 class StandbyWithdrawal:

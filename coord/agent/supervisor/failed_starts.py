@@ -25,12 +25,13 @@ class FailedStarts:
 
     count: int = 0
     reason: str = ""
-    """Of the last one."""
+    """Why the last one failed. The same reason is not logged twice in a row."""
     observed: bool = False
-    """See `ExitCause`."""
+    """`ExitCause.observed` of the last one."""
     steady_ms: int = STEADY_MS
     """How long the next start must last to show that the fault is gone."""
     backoffs: int = 0
+    """How often the member has lost its slot during these starts. Each doubles the backoff."""
 
     @property
     def repeated(self) -> bool:

@@ -33,13 +33,12 @@ The rules:
    itself failed as for a late start.
 
 After each event, `_reconcile` compares the desired state with the actual state and takes the next
-step. There are no per-event sequences that an unexpected event could interrupt.
+step. There are no per-event sequences that an unexpected event could interrupt. `state.py` has the
+states and their transitions.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
 from enum import Enum
-from typing import Any, Self
 
 from coord.agent.supervisor.actions import (
     Action,
@@ -57,6 +56,21 @@ from coord.agent.supervisor.actions import (
     WriteLog,
 )
 from coord.agent.supervisor.failed_starts import ExitCause, FailedStarts, is_failed_start
+from coord.agent.supervisor.settings import ADDRESS_CHECK, Rules
+from coord.agent.supervisor.state import (
+    Addresses,
+    Admission,
+    Attempt,
+    CheckState,
+    GroupView,
+    Launch,
+    PendingChange,
+    Phase,
+    Stage,
+    SupervisorHandoff,
+    Verdict,
+    Work,
+)
 from coord.core.pauses import Interruption
 from coord.interfaces import MemberMs
 
@@ -76,16 +90,6 @@ OFFER_MS = 3000
 """How long the coordinator gets to move a hung database's slot, before the restart begins."""
 CAUSES_LOGGED = 5
 """Per check and start. A cause may differ with every attempt, for example by a timestamp."""
-ADDRESS_CHECK = "virtual IP"
-"""The host check that `Rules.checks` has if the member has virtual IPs. Its name has a space, which
-those of agent.toml cannot."""
-
-
-class Phase(Enum):
-    DOWN = "down"
-    STARTING = "starting"
-    READY = "ready"
-    STOPPING = "stopping"
 
 
 class Hang(Enum):
@@ -95,166 +99,120 @@ class Hang(Enum):
     OFFER_SLOT = "offer slot"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckRule:
-    rise: int = 1
-    fall: int = 3
-    host: bool = False
-    """The check tests the host, not the program. It counts whether or not the program runs, and its
-    failure makes the member step down, because a restart would not help."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Rules:
-    """The supervisor's settings for one program."""
-
-    always: bool = True
-    """It runs on standbys, too."""
-    role_changes: frozenset[RoleChange] = frozenset()
-    """The role changes that the driver supports."""
-    role_specific_start: bool = False
-    """Preparing a start differs between primary and standby, and may take long. A role change
-    cancels the preparation, and a former primary is restarted as a standby."""
-    has_data: bool = False
-    """The program may be recovering data that no other member has, so a late start does not offer
-    its slot to them."""
-    checks: Mapping[str, CheckRule] = field(default_factory=dict)
-    stop_timeout_ms: int = 5000
-    start_timeout_ms: int = 30_000
-    restarts: int = 3
-    within_ms: int = 60_000
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SupervisorHandoff:
-    """The supervisor's state, saved for the next agent.
-
-    The field names are JSON keys that agents of different releases exchange: do not rename them.
-    """
-
-    working: Grant | None
-    """See `Supervisor.active_grant`."""
-    began: bool
-    """The program's process had been started."""
-    ready: bool
-    serving: bool
-    undemoted: bool
-    """on_demote has yet to run for the grant."""
-    followed: str | None
-    """The primary that on_standby last ran for."""
-    failures: int
-
-    def to_json(self) -> dict[str, Any]:
-        return asdict(self)
-
-    @classmethod
-    def from_json(cls, fields: dict[str, Any]) -> Self:
-        working = fields["working"]
-        return cls(**(fields | {"working": Grant(*working) if working else None}))
-
-
-@dataclass(slots=True)
-class _CheckState:
-    """The recent results of one check."""
-
-    passed: int = 0
-    failed: int = 0
-    good: bool = False
-    bad: bool = False
-    """Both are false until `rise` or `fall` is reached."""
-    cause: str = ""
-    """Of the latest failure."""
-    logged: set[str] = field(default_factory=set)
-    """The causes that are in the log."""
-    tolerated: str = ""
-    """Why the check is unhealthy, if that had no consequence because of a pause."""
-
-
 class Supervisor:
     """Applies the rules above to one program. Each event method returns the actions to execute."""
 
     def __init__(
         self, rules: Rules, last_interruption: Callable[[], Interruption | None] = lambda: None
     ) -> None:
-        self._last_interruption = last_interruption
         self.rules = rules
-        self.start_timeout_ms = rules.start_timeout_ms
-        """A default may change once the cluster's timing is known."""
-        self.phase = Phase.DOWN
-        self.active_grant: Grant | None = None
-        """The grant that processes may be working under. Set before they start, and cleared after
-        they have stopped."""
-        self.change: RoleChange | None = None
-        """The role change in progress."""
-        self.problem = ""
-        """Why the member is unhealthy; empty if it is healthy."""
+        self._last_interruption = last_interruption
+        """Returns the latest period in which the agent did not run (rule 2)."""
+
+        # What the coordinator has said.
+        self._admission = Admission.WAITING
         self._granted: Grant | None = None
-        """The coordinator's current grant to this member."""
-        self._until_ms = MemberMs(0)
-        self._kill_at_ms = MemberMs(0)
-        """The last kill deadline that was set for `active_grant`."""
-        self.lease_ms = 0
-        self._primary = ""
-        self._primary_term = 0
-        self._any_vacant = True
-        self._joined = False
-        self._offline = False
-        """The program may run as a standby although the member has not joined."""
-        self._releasing = False
-        """Work under `active_grant` is being stopped. This completes even if the lease is
-        renewed."""
-        self._leaving = False
+        """The coordinator's current grant to this member. `_work` follows it, with a delay."""
         self._revoked: Grant | None = None
         """The grant for which the coordinator awaits `Stopped`."""
-        self._serving = False
-        """The driver has promoted the program, or needs no promotion."""
-        self._followed: str | None = None
-        self._interrupted = False
-        self._demotion_due = False
-        """on_demote must run before the grant is released."""
-        self._spawned = False
-        """The program's process has been started, as opposed to still being prepared."""
-        self._prepared: Grant | None = None
-        """The grant that the program was, or is being, started under."""
-        self._started_ms = MemberMs(0)
-        self._progressed_ms = MemberMs(0)
-        self._retry_ms = MemberMs(0)
-        self._failures = 0
-        """Consecutive failures, with less than `within_ms` between them."""
-        self._resume_ms = MemberMs(0)
-        self._failed_starts = FailedStarts()
-        self._backoff_until_ms = MemberMs(0)
-        """See rule 8."""
-        self._inherited = False
-        """The program was ready under the previous agent."""
-        self._health = {name: _CheckState() for name in rules.checks}
-        self._restart_reason = ""
-        """Why the program is being restarted; empty once it is ready again."""
+        self._until_ms = MemberMs(0)
+        """When the lease expires. The stop and kill deadlines are derived from it."""
+        self.lease_ms = 0
+        """The length of a whole lease; 0 until the first renewal or a handoff."""
+        self._group = GroupView()
         self.paused = False
-        """As last reported by the coordinator."""
+        """An operator has paused the group (rule 6)."""
+
+        # What the agent has asked for. Each can change in any state.
+        self._leaving = False
+        """The agent is stopping, so no grant is taken up and nothing is started. This is final."""
         self.stop_with_grant = False
-        """When the grant ends, the program is stopped even if it could be demoted."""
-        self._overdue = False
-        """The start timeout has passed during a pause."""
-        self._awaited_ms: MemberMs | None = None
-        """When the first of the starts began that have not made the program ready."""
-        self._late = ""
-        """Why these starts have taken longer than the start timeout, or why rule 9 offers the
-        slot; otherwise empty."""
+        """When the grant ends, the program is stopped even if it could be demoted. A rolling
+        restart sets this while it is this member's turn."""
+        self.start_timeout_ms = rules.start_timeout_ms
+        """The agent replaces a default once it knows the cluster's timing."""
+
+        # What happens on this host.
+        self._attempt: Attempt | None = None
+        """None exactly while the program is down."""
+        self._work: Work | None = None
+        """While this is None, nothing works under a grant, and no kill deadline is set."""
+        self._change: PendingChange | None = None
+        """Only a change to standby can be in progress without `_work`."""
+        self._checks = {name: CheckState() for name in rules.checks}
+        self._started_ms = MemberMs(0)
+        """When the latest process of the program was started or taken over."""
+        self._progressed_ms = MemberMs(0)
+        """When a database's recovery last advanced. The start timeout runs from the later of this
+        and `_started_ms`."""
+
+        # Past failures, and the delays that they cause.
+        self._failures = 0
+        """Consecutive failures, which use up the restart budget (rule 4)."""
+        self._restart_at_ms = MemberMs(0)
+        """After such a failure, nothing is started or promoted before this time. `within_ms` counts
+        from here, so that a long delay does not restore the budget."""
+        self._retry_at_ms = MemberMs(0)
+        """The same for a delay that does not count as a failure. A new grant ends it."""
+        self._failed_starts = FailedStarts()
+        """Replaced once the program has shown that it can start, or fails in another way."""
+        self._backoff_until_ms = MemberMs(0)
+        """Until then, a member that has lost its slot after failed starts stays failed (rule 8)."""
+        self._unready_since_ms: MemberMs | None = None
+        """When the first process was started since the program was last ready, if that time counts.
+        A program that keeps exiting early would otherwise never reach the start timeout."""
+
+        # The reasons that are reported. Each is empty unless it applies, and several can apply.
+        self.problem = ""
+        """Why the member is unhealthy. Set when it steps down or backs off, until `_recovered`."""
+        self._offer_reason = ""
+        """Why the member reports itself failed but keeps its slot unless another can take it: a
+        late start (rule 4) or a hang (rule 9). Cleared when the program is ready or not needed."""
+        self._restart_reason = ""
+        """Why the program is being restarted. Cleared when it is ready or not needed."""
         self._reported_failure = ""
-        self.holding: Grant | None = None
+        """What `_report_failure` last reported, so that it reports only changes."""
+
+    @property
+    def phase(self) -> Phase:
+        return self._attempt.phase if self._attempt else Phase.DOWN
+
+    @property
+    def active_grant(self) -> Grant | None:
+        """The grant that processes may be working under. Set before they start, and cleared after
+        they have stopped."""
+        return self._work.grant if self._work else None
+
+    @property
+    def change(self) -> RoleChange | None:
+        """The role change in progress."""
+        return self._change.kind if self._change else None
+
+    @property
+    def holding(self) -> Grant | None:
         """The grant under which the virtual IPs belong on this host."""
-        self._confirmed: Grant | None = None
-        """The same, while the virtual IPs are known to be on this host."""
-        self._addresses_left = False
-        """A virtual IP may be on this host."""
-        self._address_fault = ""
-        """Why a virtual IP that should be on this host is not."""
+        return self._work.grant if self._work and self._work.wants_addresses else None
+
+    @property
+    def _joined(self) -> bool:
+        return self._admission == Admission.JOINED
+
+    @property
+    def _promoted(self) -> bool:
+        return self._work is not None and self._work.promoted
+
+    @property
+    def _releasing(self) -> bool:
+        return self._work is not None and self._work.releasing
+
+    @property
+    def _launch(self) -> Launch | None:
+        return self._attempt.launch if self._attempt else None
 
     @property
     def role(self) -> str:
         """One of "primary" (serving), "standby" (ready for promotion) and "none"."""
-        if self.active_grant is not None and self._serving:
+        if self._promoted:
             return "primary"
         healthy = self._joined and not (self.problem or self.tolerated or self._leaving)
         return (
@@ -282,9 +240,9 @@ class Supervisor:
             return "the program is stopping"
         if self.phase != Phase.READY:
             return "the program is starting"
-        if self._doubts_checks() and not self._serving and self.change is None:
+        if self._doubts_checks() and not self._promoted and self.change is None:
             return f"restarting: {self._failed_starts.reason}"
-        if grant != self.active_grant or not self._serving:
+        if grant != self.active_grant or not self._promoted:
             return "the program is being promoted"
         return self._missing_address()
 
@@ -292,8 +250,10 @@ class Supervisor:
     def not_ready(self) -> str:
         """What has gone wrong with a program that is not ready, in either role; empty if nothing
         has."""
-        if fault := self.tolerated or self._address_fault:
+        if fault := self.tolerated:
             return fault
+        if self._work and self._work.address_fault:
+            return self._work.address_fault
         causes = self._pending_causes() if self.phase == Phase.STARTING else ""
         if reason := self._restart_reason:
             return f"restarting: {reason}" + ("" if reason.endswith(causes) else f"; {causes}")
@@ -307,7 +267,7 @@ class Supervisor:
     @property
     def tolerated(self) -> str:
         """The failures that had no consequence because of a pause; empty if there are none."""
-        overdue = [self._describe_late_start()] if self._overdue else []
+        overdue = [self._describe_late_start()] if self._launch == Launch.OVERDUE else []
         return "; ".join([*self.tolerated_checks().values(), *overdue])
 
     @property
@@ -321,12 +281,16 @@ class Supervisor:
 
     def may_fail_to_start(self, now: MemberMs) -> bool:
         """Whether `exited` should be given a cause. A database's driver explains its own faults."""
-        running = self.phase in (Phase.STARTING, Phase.READY) and not self._inherited
+        running = self.phase in (Phase.STARTING, Phase.READY) and self._launch != Launch.INHERITED
         return running and now < self._start_deadline_ms() and not self.rules.has_data
 
     def tolerated_checks(self) -> dict[str, str]:
         """The unhealthy checks that had no consequence because of a pause, each with its cause."""
-        return {name: check.tolerated for name, check in self._health.items() if check.tolerated}
+        return {
+            name: check.reason
+            for name, check in self._checks.items()
+            if check.verdict == Verdict.TOLERATED
+        }
 
     def holds(self, now: MemberMs, grant: Grant) -> bool:
         """Whether a virtual IP may be added under the grant at this instant."""
@@ -334,14 +298,14 @@ class Supervisor:
 
     def awaits(self, name: str) -> bool:
         """Whether a check has yet to reach its first result, so it should be repeated promptly."""
-        return not (self._health[name].good or self._health[name].bad)
+        return self._checks[name].verdict == Verdict.UNKNOWN
 
     def wake_at(self, now: MemberMs) -> MemberMs | None:
         """When to call `tick` if nothing happens before."""
         times = [
             self._stop_deadline_ms(),
-            self._resume_ms,
-            self._retry_ms,
+            self._restart_at_ms,
+            self._retry_at_ms,
             self._start_deadline_ms(),
         ]
         if self.problem or self._doubts_checks():
@@ -359,13 +323,14 @@ class Supervisor:
         changing = self._joined and self.active_grant != self._granted
         if ending or changing or self.problem or self._revoked:
             return None
+        attempt = self._attempt
         return SupervisorHandoff(
             working=self.active_grant,
-            began=self._spawned and self.phase != Phase.DOWN,
+            began=attempt is not None and attempt.spawned,
             ready=self.phase == Phase.READY,
-            serving=self._serving,
-            undemoted=self._demotion_due,
-            followed=None if self.change == RoleChange.STANDBY else self._followed,
+            serving=self._promoted,
+            undemoted=self._work is not None and RoleChange.DEMOTE in self.rules.role_changes,
+            followed=attempt.followed if attempt and self.change != RoleChange.STANDBY else None,
             failures=self._failures,
         )
 
@@ -384,24 +349,26 @@ class Supervisor:
         `pause` is the previous `tolerated_checks` if the group was paused.
         """
         self._until_ms, self.lease_ms = now + left_ms, lease_ms
-        self._kill_at_ms = self._kill_deadline_ms()
-        self.active_grant = self._prepared = handoff.working
         self._failures = handoff.failures
-        # Not `handoff.undemoted`: the reload may have added or removed the hook.
-        self._demotion_due = bool(handoff.working) and RoleChange.DEMOTE in self.rules.role_changes
-        if handoff.began:
-            self.phase = Phase.READY if handoff.ready else Phase.STARTING
-            self._serving, self._followed = handoff.serving, handoff.followed
-            self._spawned, self._started_ms, self._inherited = True, now, handoff.ready
-            self._awaited_ms = None if handoff.ready else now
-        for name, rule in self.rules.checks.items():
-            self._health[name].good = rule.host or handoff.ready
-            if cause := (pause or {}).get(name):
-                self._health[name] = _CheckState(failed=rule.fall, bad=True, tolerated=cause)
         self.paused = pause is not None
-        if ADDRESS_CHECK in self._health and handoff.working:
-            self.holding = self._confirmed = handoff.working if self._serving else None
-            self._addresses_left = True
+        if handoff.working:
+            # `handoff.undemoted` is not used: the reload may have added or removed the hook.
+            stage = Stage.SERVING if handoff.began and handoff.serving else Stage.PENDING
+            work = self._work = Work(handoff.working, self._kill_deadline_ms(), stage)
+            if ADDRESS_CHECK in self._checks:
+                work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
+        if handoff.began:
+            attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
+            self._started_ms = now
+            if handoff.ready:
+                attempt.phase, attempt.launch = Phase.READY, Launch.INHERITED
+            else:
+                attempt.launch, self._unready_since_ms = Launch.SPAWNED, now
+        for name, rule in self.rules.checks.items():
+            if reason := (pause or {}).get(name):
+                self._checks[name] = CheckState(Verdict.TOLERATED, reason, failed=rule.fall)
+            elif rule.host or handoff.ready:
+                self._checks[name] = CheckState(Verdict.HEALTHY)
 
     # ---- events ----
 
@@ -410,7 +377,7 @@ class Supervisor:
 
     def joined(self, now: MemberMs) -> list[Action]:
         """The member has a session, so no other process has its id."""
-        self._joined = True
+        self._admission = Admission.JOINED
         return self._reconcile(now)
 
     def join_failed(self, now: MemberMs, *, refused: bool) -> list[Action]:
@@ -418,13 +385,14 @@ class Supervisor:
 
         `refused`: a coordinator has answered, and another process may have this member's id.
         """
-        self._offline = not refused
+        if not self._joined:
+            self._admission = Admission.WAITING if refused else Admission.OFFLINE
         actions = self._stop("the member may not join its group") if refused else []
         return actions + self._reconcile(now)
 
     def promoted(self, now: MemberMs, grant: Grant) -> list[Action]:
         self._granted = grant
-        self._retry_ms = MemberMs(0)
+        self._retry_at_ms = MemberMs(0)
         return self._reconcile(now)
 
     def demoted(self, now: MemberMs, grant: Grant) -> list[Action]:
@@ -447,20 +415,20 @@ class Supervisor:
         if term_of and self._granted and term_of(self._granted.slot) != self._granted.term:
             self._granted = None
         self._until_ms, self.lease_ms = now + left_ms, lease_ms
-        if not self.active_grant:
+        work = self._work
+        if work is None:
             return self._reconcile(now)
-        if self._granted == self.active_grant or now < self._kill_at_ms:
-            self._kill_at_ms = self._kill_deadline_ms()
-        return [SetKillDeadline(self._kill_at_ms), *self._reconcile(now)]
+        if self._granted == work.grant or now < work.kill_at_ms:
+            work.kill_at_ms = self._kill_deadline_ms()
+        return [SetKillDeadline(work.kill_at_ms), *self._reconcile(now)]
 
     def follow(
         self, now: MemberMs, primary: str, term: int = 0, any_vacant: bool = False
     ) -> list[Action]:
         """`primary` is the other member that owns slot 0; empty if there is none."""
-        self._any_vacant = any_vacant or not primary
-        if term and self._primary_term not in (0, term):
-            self._followed = None  # Even the same member may have another address by now.
-        self._primary, self._primary_term = primary, term or self._primary_term
+        if term and self._group.term not in (0, term):
+            self._forget_followed()  # Even the same member may have another address by now.
+        self._group = GroupView(primary, term or self._group.term, any_vacant or not primary)
         return self._reconcile(now)
 
     def set_paused(self, now: MemberMs, paused: bool) -> list[Action]:
@@ -472,9 +440,10 @@ class Supervisor:
     def started(self, now: MemberMs) -> list[Action]:
         """The program's process is running. The start timeout begins."""
         self._started_ms = now
-        self._spawned = True
-        if self._awaited_ms is None:
-            self._awaited_ms = now
+        if self._attempt and not self._attempt.spawned:
+            self._attempt.launch = Launch.SPAWNED
+        if self._unready_since_ms is None:
+            self._unready_since_ms = now
         self._note_ready()
         return self._reconcile(now)
 
@@ -488,12 +457,13 @@ class Supervisor:
         actions = self._stop(reason)
         if actions:
             self._restart_reason = reason
-            self._retry_ms = self._started_ms + RETRY_MS if self._spawned else now + RETRY_MS
+            since_ms = now if self._launch == Launch.PREPARING else self._started_ms
+            self._retry_at_ms = since_ms + RETRY_MS
         return actions + self._reconcile(now)
 
     def restart_on_request(self, now: MemberMs, reason: str) -> list[Action]:
         """An operator requests a restart. That also ends the delay after a failure."""
-        self._resume_ms, self._backoff_until_ms = min(self._resume_ms, now), now
+        self._restart_at_ms, self._backoff_until_ms = min(self._restart_at_ms, now), now
         return self.restart(now, reason)
 
     def exited(
@@ -506,18 +476,19 @@ class Supervisor:
         expected = self.phase == Phase.STOPPING or self._desired_grant(now) != self.active_grant
         expected = expected or self._releasing
         if retry and not expected:
-            self._retry_ms = now + RETRY_MS
-        self.phase, self._serving, self._followed = Phase.DOWN, False, None
-        self._overdue = self._inherited = False
+            self._retry_at_ms = now + RETRY_MS
+        self._attempt = None
+        if self._work:
+            self._work.lose_promotion()
         for name, rule in self.rules.checks.items():
-            if not rule.host:
-                self._health[name].tolerated, self._health[name].bad = "", False
+            if not rule.host and self._checks[name].failing:
+                self._checks[name].verdict = Verdict.UNKNOWN
         reason = f"the program ended: {result}"
         if expected or retry:
             actions = []
         elif cause and is_failed_start(cause, ran_ms, ready=ready, has_checks=has_checks):
             reason = f"{reason}; {cause.text}"
-            actions = self._handle_failed_start(now, reason, ran_ms * ready, cause.observed)
+            actions = self._handle_failed_start(now, reason, ran_ms if ready else 0, cause.observed)
         else:
             actions = self._handle_failure(now, reason)
         return actions + self._reconcile(now)
@@ -526,7 +497,7 @@ class Supervisor:
         self, now: MemberMs, name: str, good: bool, detail: str = "", hang: Hang | None = None
     ) -> list[Action]:
         """A health check has finished."""
-        rule, health = self.rules.checks[name], self._health[name]
+        rule, health = self.rules.checks[name], self._checks[name]
         if not rule.host and self.phase not in (Phase.STARTING, Phase.READY):
             return []
         health.passed = health.passed + 1 if good else 0
@@ -539,9 +510,9 @@ class Supervisor:
                 health.logged.add(detail)
                 actions = [WriteLog(f"check '{name}' does not pass yet: {detail}")]
         if health.passed >= rule.rise:
-            if health.tolerated:
+            if health.verdict == Verdict.TOLERATED:
                 actions = [WriteLog(f"check '{name}' passes again")]
-            health.good, health.bad, health.tolerated = True, False, ""
+            health.verdict = Verdict.HEALTHY
             self._note_ready()
         elif health.failed >= rule.fall and (rule.host or self.phase == Phase.READY):
             reason = f"check '{name}' failed {rule.fall} times: {detail}"
@@ -551,13 +522,16 @@ class Supervisor:
     def addresses_checked(self, now: MemberMs, grant: Grant | None, fault: str) -> list[Action]:
         """`fault` is why the virtual IPs are not on this host under `grant`, or without a grant,
         why they could not be. It is empty if all is well."""
-        if grant is not None and grant == self.holding:
-            self._confirmed, self._address_fault = None if fault else grant, fault
+        work = self._work
+        if work and work.wants_addresses and grant == work.grant:
+            work.set_addresses(Addresses.ADDING if fault else Addresses.PRESENT, fault)
         return self.checked(now, ADDRESS_CHECK, not fault, fault)
 
     def addresses_removed(self, now: MemberMs) -> list[Action]:
         """No virtual IP is on this host."""
-        self._addresses_left = self.holding is not None
+        # If they are wanted again by now, they are about to be added.
+        if self._work and self._work.addresses == Addresses.REMOVING:
+            self._work.set_addresses(Addresses.ABSENT)
         return self._reconcile(now)
 
     def role_change_finished(
@@ -565,20 +539,20 @@ class Supervisor:
     ) -> list[Action]:
         """The driver has finished a role change. `retry`: it failed through no fault of the
         program."""
-        change, self.change = self.change, None
-        interrupted, self._interrupted = self._interrupted, False
-        if change is None or interrupted:
+        change, self._change = self._change, None
+        if change is None or change.interrupted:
             return self._reconcile(now)
         actions: list[Action] = []
-        match change:
+        match change.kind:
             case RoleChange.PROMOTE | RoleChange.STANDBY if retry:
-                self._retry_ms = now + RETRY_MS
-                self._followed = None
+                self._retry_at_ms = now + RETRY_MS
+                self._forget_followed()
             case RoleChange.PROMOTE if good:
-                self._serving = True
+                assert self._work is not None  # No release begins during a role change.
+                self._work.stage = Stage.SERVING
             case RoleChange.PROMOTE if self.phase == Phase.READY:
                 delay_ms = UNHEALTHY_MS << min(self._count_failure(now) - 1, 16)
-                self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
+                self._restart_at_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
                 actions = self._step_down(f"on_promote failed: {detail}")
             case RoleChange.DEMOTE if not good:
                 actions = [
@@ -599,10 +573,14 @@ class Supervisor:
     def _pending_checks(self) -> list[str]:
         """Checks of the program that have not passed since it was started."""
         checks = self.rules.checks.items()
-        return [name for name, rule in checks if not rule.host and not self._health[name].good]
+        return [
+            name
+            for name, rule in checks
+            if not rule.host and self._checks[name].verdict != Verdict.HEALTHY
+        ]
 
     def _pending_causes(self) -> str:
-        causes = ((name, self._health[name].cause) for name in self._pending_checks())
+        causes = ((name, self._checks[name].cause) for name in self._pending_checks())
         return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
 
     def _describe_late_start(self) -> str:
@@ -611,14 +589,23 @@ class Supervisor:
         return "; ".join(filter(None, (reason, self._pending_causes())))
 
     def _missing_address(self) -> str:
-        if ADDRESS_CHECK not in self._health or self._confirmed == self.active_grant:
+        work = self._work
+        if ADDRESS_CHECK not in self._checks or not work or work.addresses == Addresses.PRESENT:
             return ""
-        return self._address_fault or "the virtual IP is being added"
+        return work.address_fault or "the virtual IP is being added"
+
+    def _forget_followed(self) -> None:
+        """Makes on_standby due again."""
+        if self._attempt:
+            self._attempt.followed = None
 
     def _note_ready(self) -> None:
-        if self.phase == Phase.STARTING and not self._pending_checks():
-            self.phase, self._restart_reason, self._overdue = Phase.READY, "", False
-            self._awaited_ms, self._late = None, ""
+        attempt = self._attempt
+        if attempt and attempt.phase == Phase.STARTING and not self._pending_checks():
+            attempt.phase, self._restart_reason = Phase.READY, ""
+            if attempt.launch == Launch.OVERDUE:
+                attempt.launch = Launch.SPAWNED
+            self._unready_since_ms, self._offer_reason = None, ""
 
     def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.start_timeout_ms
@@ -655,20 +642,8 @@ class Supervisor:
 
     def _reconcile(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = []
-        late = self._spawned and now >= self._start_deadline_ms()
-        if self.phase == Phase.READY and late and self._failed_starts.count:
-            self._failed_starts = FailedStarts()
-        if self.phase == Phase.STARTING and late:
-            reason = self._describe_late_start()
-            if not self.paused:
-                if self.rules.always:
-                    actions += self._handle_failure(now, reason)
-                else:
-                    actions += self._handle_failed_start(now, reason)
-                actions += self._stop(reason)
-            elif not self._overdue:
-                self._overdue = True
-                actions.append(_log_tolerated(reason))
+        if self._attempt and self._attempt.spawned and now >= self._start_deadline_ms():
+            actions += self._handle_start_deadline(now, self._attempt)
         # Each step makes one change. Needing more steps than this would be a bug.
         for _ in range(16):
             step = self._next_step(now)
@@ -677,6 +652,22 @@ class Supervisor:
             actions += step
         return actions + self._report_failure()
 
+    def _handle_start_deadline(self, now: MemberMs, attempt: Attempt) -> list[Action]:
+        """For each event after the start timeout has passed (rules 4, 6 and 8)."""
+        if attempt.phase == Phase.READY and self._failed_starts.count:
+            self._failed_starts = FailedStarts()
+        if attempt.phase != Phase.STARTING:
+            return []
+        reason = self._describe_late_start()
+        if self.paused:
+            if attempt.launch == Launch.OVERDUE:
+                return []
+            attempt.launch = Launch.OVERDUE
+            return [_log_tolerated(reason)]
+        if self.rules.always:
+            return [*self._handle_failure(now, reason), *self._stop(reason)]
+        return [*self._handle_failed_start(now, reason), *self._stop(reason)]
+
     def _report_failure(self) -> list[Action]:
         """Reports the failures for which the member does not step down.
 
@@ -684,52 +675,48 @@ class Supervisor:
         would lose the slot at the end of the pause without an attempt to restart.
         """
         tolerated = "" if self._granted or self.active_grant else self.tolerated
-        failure = "" if self.problem else self._late or tolerated
+        failure = "" if self.problem else self._offer_reason or tolerated
         changed, self._reported_failure = failure != self._reported_failure, failure
         return [ReportHealth(not failure, failure)] if changed and not self.problem else []
 
     def _next_step(self, now: MemberMs) -> list[Action]:
         """The next step. Empty if the desired state is reached or a step is in progress."""
-        desired = self._desired_grant(now)
-        if self.holding is not None and now >= self._stop_deadline_ms():
-            return self._hold_addresses(None)
-        if self.active_grant and not (self._joined or self._granted or self._revoked):
+        desired, work, change = self._desired_grant(now), self._work, self._change
+        if work and work.wants_addresses and now >= self._stop_deadline_ms():
+            return _update_addresses(work, Addresses.REMOVING)
+        if work and not (self._joined or self._granted or self._revoked):
             return []  # After `resume`, a check has finished before the grant is known.
-        if self.change is not None:
-            outdated = self.change == RoleChange.PROMOTE and (
+        if change:
+            outdated = change.kind == RoleChange.PROMOTE and (
                 desired != self.active_grant or self.phase != Phase.READY
             )
-            outdated |= self.change == RoleChange.STANDBY and (
+            outdated |= change.kind == RoleChange.STANDBY and (
                 self._leaving or desired is not None or self.phase != Phase.READY
             )
-            if outdated and not self._interrupted:
-                self._interrupted = True
+            if outdated and not change.interrupted:
+                change.interrupted = True
                 return [Interrupt()]
             return []
         if self.phase == Phase.STOPPING:
             return []
-        if self.active_grant is not None and (self.active_grant != desired or self._releasing):
-            return self._release(now)
+        if work and (work.grant != desired or work.releasing):
+            return self._release(now, work)
         if self._revoked is not None:  # The branch above has stopped all work under it.
             self._revoked = None
             return [Stopped()]
-        if desired is not None and self.active_grant is None:
-            self.active_grant = desired
-            self._serving = False
-            self._demotion_due = RoleChange.DEMOTE in self.rules.role_changes
-            self._kill_at_ms = self._kill_deadline_ms()
-            return [SetKillDeadline(self._kill_at_ms)]
+        if desired is not None and work is None:
+            self._work = Work(desired, self._kill_deadline_ms())
+            return [SetKillDeadline(self._work.kill_at_ms)]
         if self._leaving and self.phase != Phase.DOWN:
             return self._stop("the agent is stopping")
         return self._bring_up(now)
 
-    def _release(self, now: MemberMs) -> list[Action]:
+    def _release(self, now: MemberMs, work: Work) -> list[Action]:
         """Stops the work under a grant that has ended (rules 3 and 5)."""
-        self._releasing = True
-        if self._demotion_due:
-            self._demotion_due = False
-            self.change = RoleChange.DEMOTE
-            return [ChangeRole(RoleChange.DEMOTE, self.active_grant)]
+        if not work.releasing:
+            work.begin_release()
+            if RoleChange.DEMOTE in self.rules.role_changes:
+                return self._change_role(RoleChange.DEMOTE)
         demoted_in_place = (
             RoleChange.DEMOTE in self.rules.role_changes and self.phase == Phase.READY
         )
@@ -737,65 +724,69 @@ class Supervisor:
         keeps_running = self.rules.always and demoted_in_place and not self.stop_with_grant
         if self.phase != Phase.DOWN and not keeps_running:
             return self._stop("it is no longer primary")
-        if self._addresses_left:
-            return self._hold_addresses(None)
-        self.active_grant = None
-        self._releasing = False
-        self._serving = False
-        self._followed = None
+        if work.addresses != Addresses.ABSENT:
+            return _update_addresses(work, Addresses.REMOVING) if work.wants_addresses else []
+        self._work = None
+        self._forget_followed()
         if not self.rules.always:
             self._restart_reason = ""
-            failure = self.problem or self._late
-            self._awaited_ms, self._late = None, ""
+            failure = self.problem or self._offer_reason
+            self._unready_since_ms, self._offer_reason = None, ""
             if failure and self._failed_starts.repeated:
                 self.problem = failure
                 self._backoff_until_ms = now + self._failed_starts.next_backoff_ms()
                 # It takes a moment until the next owner is known.
-                self._resume_ms = now + UNHEALTHY_MS
+                self._restart_at_ms = now + UNHEALTHY_MS
         return [SetKillDeadline(None)]
 
     def _bring_up(self, now: MemberMs) -> list[Action]:
         """Starts the program and applies its role."""
-        outdated = self.phase == Phase.STARTING and self._prepared != self.active_grant
-        if outdated and not self._spawned and self.rules.role_specific_start:
+        attempt, work = self._attempt, self._work
+        preparing = self.phase == Phase.STARTING and self._launch == Launch.PREPARING
+        outdated = attempt is not None and attempt.prepared_for != self.active_grant
+        if preparing and outdated and self.rules.role_specific_start:
             return self._stop("its role has changed")
-        allowed = self._joined or (self._offline and self.active_grant is None)
-        if now < max(self._resume_ms, self._retry_ms) or self._leaving or not allowed:
+        allowed = self._joined or (self._admission == Admission.OFFLINE and work is None)
+        if now < max(self._restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []
-        if self.phase == Phase.DOWN and (self.rules.always or self.active_grant):
-            self.phase = Phase.STARTING
-            self._spawned = False
-            self._prepared = self.active_grant
+        if attempt is None and (self.rules.always or work):
+            self._attempt = Attempt(self.active_grant)
             for name, rule in self.rules.checks.items():
                 if not rule.host:
-                    logged = self._health[name].logged if self._failed_starts.count else set()
-                    self._health[name] = _CheckState(logged=logged)
+                    logged = self._checks[name].logged if self._failed_starts.count else set()
+                    self._checks[name] = CheckState(logged=logged)
             return [Start(self.active_grant)]
         if self.problem and self._recovered(now):
             self.problem, self._backoff_until_ms = "", now
             if self.is_steady(now):
                 self._failed_starts = FailedStarts()
             return [ReportHealth(True)]
-        if self.phase != Phase.READY or not self._joined:
+        if attempt is None or attempt.phase != Phase.READY or not self._joined:
             return []
         if self._doubts_checks() and not self.is_steady(now):
             return []
-        if self.active_grant is not None and not self._serving:
+        return self._make_primary(work) if work else self._make_standby(attempt)
+
+    def _make_primary(self, work: Work) -> list[Action]:
+        if work.stage == Stage.PENDING:
             if RoleChange.PROMOTE in self.rules.role_changes:
-                self.change = RoleChange.PROMOTE
-                return [ChangeRole(RoleChange.PROMOTE, self.active_grant)]
-            self._serving = True
-        if ADDRESS_CHECK in self._health and self.holding != self.active_grant:
-            return self._hold_addresses(self.active_grant)
-        primary_changed = self._followed is None or (
-            self._primary and self._primary != self._followed
-        )
-        if self.active_grant is None and primary_changed:
-            self._followed = self._primary
-            if RoleChange.STANDBY in self.rules.role_changes:
-                self.change = RoleChange.STANDBY
-                return [ChangeRole(RoleChange.STANDBY, None)]
+                return self._change_role(RoleChange.PROMOTE)
+            work.stage = Stage.SERVING
+        if ADDRESS_CHECK in self._checks and not work.wants_addresses:
+            return _update_addresses(work, Addresses.ADDING)
         return []
+
+    def _make_standby(self, attempt: Attempt) -> list[Action]:
+        primary = self._group.primary
+        if attempt.followed is None or (primary and primary != attempt.followed):
+            attempt.followed = primary
+            if RoleChange.STANDBY in self.rules.role_changes:
+                return self._change_role(RoleChange.STANDBY)
+        return []
+
+    def _change_role(self, kind: RoleChange) -> list[Action]:
+        self._change = PendingChange(kind)
+        return [ChangeRole(kind, self.active_grant)]
 
     def _doubts_checks(self) -> bool:
         """Whether the program gets its role only once it is steady. Until it exits again, another
@@ -803,49 +794,44 @@ class Supervisor:
         starts = self._failed_starts
         return starts.repeated and (starts.observed or bool(self.problem))
 
-    def _hold_addresses(self, grant: Grant | None) -> list[Action]:
-        if grant == self.holding:
-            return []
-        self.holding, self._addresses_left = grant, True
-        self._confirmed, self._address_fault = None, ""
-        return [UpdateAddresses()]
-
     def _recovered(self, now: MemberMs) -> bool:
         """Whether the member may be promoted again. A program that always runs, or that could not
         start, must first be steady."""
-        if any(health.bad for health in self._health.values()):
+        if any(health.failing for health in self._checks.values()):
             return False
         if self.rules.always or (self.active_grant and self._failed_starts.repeated):
             return self.is_steady(now)
-        return now >= self._backoff_until_ms or self._any_vacant
+        return now >= self._backoff_until_ms or self._group.any_vacant
 
     def _stop(self, reason: str, *, kill: bool = False) -> list[Action]:
-        if self.phase in (Phase.DOWN, Phase.STOPPING):
+        if self._attempt is None or self._attempt.phase == Phase.STOPPING:
             return []
-        self.phase = Phase.STOPPING
-        self._serving = False
+        self._attempt.phase = Phase.STOPPING
+        if self._work:
+            self._work.lose_promotion()
         return [Stop(reason, kill)]
+
+    # ---- failures ----
 
     def _handle_failed_check(
         self, now: MemberMs, name: str, reason: str, hang: Hang | None
     ) -> list[Action]:
         """For each failure of an unhealthy check (rules 4, 6 and 9)."""
-        health = self._health[name]
-        is_new = not health.bad
-        health.good, health.bad = False, True
-        if self.paused and is_new:
-            health.tolerated = reason
+        health = self._checks[name]
+        if self.paused and not health.failing:
+            health.verdict, health.reason = Verdict.TOLERATED, reason
             return [_log_tolerated(reason)]
-        if self.paused or not (is_new or health.tolerated):
+        if self.paused or health.verdict == Verdict.UNHEALTHY:
             return []
-        health.tolerated = ""
+        health.verdict = Verdict.UNHEALTHY
         if self.rules.checks[name].host:
             return self._step_down(reason)
         if hang is None:
             return [*self._handle_failure(now, reason), *self._stop(reason)]
         self._restart_reason, outcome = reason, "is restarted in place"
         if hang is Hang.OFFER_SLOT:
-            self._late, self._retry_ms, outcome = reason, now + OFFER_MS, "a standby may take over"
+            self._offer_reason, self._retry_at_ms = reason, now + OFFER_MS
+            outcome = "a standby may take over"
         text = f"{reason}; the server hangs, and {outcome}"
         return [WriteLog(text, is_error=True), *self._stop(reason, kill=True)]
 
@@ -880,22 +866,27 @@ class Supervisor:
         over_budget = self._count_failure(now) - self.rules.restarts
         if over_budget <= 0:
             delay_ms = 0 if self._failures == 1 else RESTART_DELAY_MS << min(self._failures - 2, 16)
-            self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
+            self._restart_at_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
             which = f"restart {self._failures} of {self.rules.restarts}"
             return [WriteLog(f"{reason}; {which}", is_error=True)]
-        self._resume_ms = now + min(UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS)
+        self._restart_at_ms = now + min(
+            UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS
+        )
         return self._step_down(f"{reason}; {self._describe_budget()}")
 
     def _note_late(self, now: MemberMs, reason: str) -> None:
         """Starts that end early add up. After a pause, the program gets one more full start."""
-        if self.paused or self._overdue or self.rules.has_data:
-            self._awaited_ms = None
-        elif self._awaited_ms is not None and now >= self._awaited_ms + self.start_timeout_ms:
-            self._late = reason
+        if self.paused or self._launch == Launch.OVERDUE or self.rules.has_data:
+            self._unready_since_ms = None
+        elif (
+            self._unready_since_ms is not None
+            and now >= self._unready_since_ms + self.start_timeout_ms
+        ):
+            self._offer_reason = reason
 
     def _count_failure(self, now: MemberMs) -> int:
         """Counts a failure, after resetting the count if `within_ms` passed without one."""
-        if now - self._resume_ms >= self.rules.within_ms:
+        if now - self._restart_at_ms >= self.rules.within_ms:
             self._failures = 0
         self._failures += 1
         return self._failures
@@ -906,6 +897,11 @@ class Supervisor:
         if self._granted is not None:
             actions.append(StepDown(self._granted.slot))
         return actions
+
+
+def _update_addresses(work: Work, addresses: Addresses) -> list[Action]:
+    work.set_addresses(addresses)
+    return [UpdateAddresses()]
 
 
 def _log_tolerated(reason: str) -> Action:

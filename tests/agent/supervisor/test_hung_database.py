@@ -3,7 +3,8 @@
 import pytest
 
 from coord.agent.supervisor.actions import Grant, ReportHealth, Start, StepDown, Stop
-from coord.agent.supervisor.machine import OFFER_MS, CheckRule, Hang, Rules, Supervisor
+from coord.agent.supervisor.machine import OFFER_MS, Hang, Supervisor
+from coord.agent.supervisor.settings import CheckRule, Rules
 
 GRANT = Grant(0, 1)
 REASON = "check 'db' failed 1 times: no answer"

@@ -21,14 +21,9 @@ from coord.agent.supervisor.actions import (
     WriteLog,
 )
 from coord.agent.supervisor.failed_starts import ExitCause
-from coord.agent.supervisor.machine import (
-    ADDRESS_CHECK,
-    CheckRule,
-    Phase,
-    Rules,
-    Supervisor,
-    SupervisorHandoff,
-)
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
+from coord.agent.supervisor.state import Phase, SupervisorHandoff
 
 LEASE_MS = 3000
 FIRST, SECOND = Grant(0, 1), Grant(0, 2)

@@ -6,7 +6,8 @@ from itertools import count
 
 import pytest
 
-from coord.agent.supervisor.machine import Rules, Supervisor
+from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.settings import Rules
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.lease.tracker import LeaseTracker, SendHeartbeat
 from tests.support.client.failsafe import OWN, TERM, VIEW, B
