@@ -47,7 +47,7 @@ def follows(standby, primary):
     primary.cluster.wait_for_standby(standby, primary)
 
 
-def test_events_run_on_the_primary_and_housekeeping_costs_no_clone(make_cluster):
+def test_events_run_on_the_primary_and_maintenance_costs_no_clone(make_cluster):
     cluster = make_cluster(synchronous="strict", lease="3s")
     a, b = cluster.a, cluster.b
     cluster.options += ["event-scheduler=ON"]
@@ -132,7 +132,7 @@ def _check(host):
 
 
 @pytest.mark.matrix
-def test_a_real_transaction_among_housekeeping_is_set_aside(cluster):
+def test_a_real_transaction_among_harmless_ones_is_set_aside(cluster):
     a, b = cluster.a, cluster.b
     cluster.bootstrap(a, b)
     unlock = ["SET GLOBAL super_read_only = OFF"] if cluster.database == "mysql" else []

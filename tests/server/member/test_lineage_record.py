@@ -160,9 +160,9 @@ async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_pat
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         tracker = group.tracker("b")
         tracker.observe(gtid("0-1-5"), gtid("0-1-8"))
-        assert "a may have newer commits" in await tracker.objection(gtid("0-1-5"))
+        assert "a may have newer commits" in await tracker.why_not_promotable(gtid("0-1-5"))
         tracker.observe(gtid("0-1-8"), gtid("0-1-9"))
-        assert await tracker.objection(gtid("0-1-8")) == ""
+        assert await tracker.why_not_promotable(gtid("0-1-8")) == ""
         group.servers["a"] = gtid("0-1-9")
         assert (await tracker.promotion(gtid("0-1-8"), group.term)).source == "a"
 
@@ -214,7 +214,7 @@ async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
         tracker, own = group.tracker("b"), gtid("0-1-5")
         assert tracker.unchecked
         group.servers["a"] = own
-        assert await tracker.objection(own) == tracker.unchecked == ""
+        assert await tracker.why_not_promotable(own) == tracker.unchecked == ""
         del group.servers["a"]
         assert (await tracker.promotion(own, group.term)).action is PromotionStep.PROMOTE
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="a"))

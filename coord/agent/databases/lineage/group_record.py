@@ -41,7 +41,8 @@ TIMEOUT_MS = 5_000
 SLACK = " slack "
 """Appended to the position, so that an agent without quorum commit cannot read the record. It would
 take any promotable standby for complete."""
-PATIENT_MS = 300_000
+GIVE_UP_INTERVAL_MS = 300_000
+"""A member gives up at most one stalled promotion in this time."""
 SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
 
@@ -90,7 +91,7 @@ class GroupRecord:
         """Replaced by the member's."""
         self.leaving = LeavingStandby()
         self._sequence = 0
-        self._patient_until_ms = NodeMs(0)
+        self._may_give_up_at_ms = NodeMs(0)
         self._group = identity.group
         self._clock = clock
         self._rng = SystemRandomSource()
@@ -124,10 +125,10 @@ class GroupRecord:
         values = (one.settings.get("synchronous", "") for one in found.members if one.id == member)
         return next(values, "")
 
-    async def leaves_to_successor(self) -> bool:
+    async def should_give_up_promotion(self) -> bool:
         """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause
         is common to all members, none would wait long enough for it to pass."""
-        if (now := self._clock.node_ms()) < self._patient_until_ms:
+        if (now := self._clock.node_ms()) < self._may_give_up_at_ms:
             return False
         try:
             promotable = (await self.read()).promotable
@@ -139,7 +140,8 @@ class GroupRecord:
             for one in members
             if one.member in promotable and not (one.slots or one.nofailover or one.drained)
         )
-        self._patient_until_ms = now + PATIENT_MS * found
+        if found:
+            self._may_give_up_at_ms = now + GIVE_UP_INTERVAL_MS
         return found
 
     async def set_promotable(

@@ -1,4 +1,4 @@
-"""Collects the facts for lineage.py's decisions, and keeps a primary's record up to date."""
+"""Collects the facts for the decisions of rules.py, and keeps a primary's record up to date."""
 
 import asyncio
 import logging
@@ -8,7 +8,7 @@ from typing import Final
 
 from coord.agent.databases.bootstrap import HAS_DATA, RESTORING, WILL_RESTORE
 from coord.agent.databases.lineage import continuity
-from coord.agent.databases.lineage import rules as lineage
+from coord.agent.databases.lineage import rules
 from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
 from coord.agent.databases.lineage.rules import (
     Acks,
@@ -77,7 +77,8 @@ class LineageTracker:
         self._compared = False
         self._answers: dict[str, tuple[History, int, MemberMs]] = {}
         """Member -> its last answer, the recorded term then, and the time."""
-        self._awaited = (0, 0.0)
+        self._wait_term = 0
+        self._wait_until_ms = 0.0
         """The last term in which it waited for the old primary, and until when."""
         self._writing = asyncio.Lock()
         self._slot, self._data = 0, ""
@@ -85,7 +86,7 @@ class LineageTracker:
         self._written: LineageRecord | None = None
         self._written_ms = MemberMs(0)
 
-    async def creation_objection(self) -> str:
+    async def why_not_create(self) -> str:
         """For an empty member of a group without a recorded database: why it must not create one.
         Only members with data report progress, and those that will restore a backup."""
         me = self._me
@@ -110,7 +111,7 @@ class LineageTracker:
 
     @property
     def unchecked(self) -> str:
-        """An objection for a copy that has just started, until it has been compared."""
+        """Why a copy that has just started cannot be primary. Empty once it has been compared."""
         if self.verified or self._compared:
             return ""
         return UNCOMPARED
@@ -125,8 +126,8 @@ class LineageTracker:
         local_writer: str = "",
         group_state: GroupState,
     ) -> PromotionDecision:
-        """See `lineage.following`. `group_state` must have been read before `primary`."""
-        decision = lineage.following(
+        """See `rules.following`. `group_state` must have been read before `primary`."""
+        decision = rules.following(
             own,
             primary,
             group_state.record,
@@ -158,7 +159,7 @@ class LineageTracker:
         self.verified, self._target = False, None
         continuity.clear(self._directory)
 
-    async def objection(self, own: History) -> str:
+    async def why_not_promotable(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
         group_state = await self._group_record.read()
         if group_state.owner_term and group_state.owner_term == group_state.record.term:
@@ -171,7 +172,7 @@ class LineageTracker:
     async def promotion(
         self, own: History, term: int, *, without: Iterable[str] = ()
     ) -> PromotionDecision:
-        """See `lineage.promotion`. `without`: members from which fetching has failed."""
+        """See `rules.promotion`. `without`: members from which fetching has failed."""
         decision = await self._decide(own, await self._group_record.read(), term, tuple(without))
         if decision.action is PromotionStep.PROMOTE and decision.reason:
             log.warning("promoted by an operator, although %s", decision.reason.partition(";")[0])
@@ -195,8 +196,8 @@ class LineageTracker:
             me = replace(me, verified=True, forced=bool(term) and excluded)
         elif group_state.is_forced(term) and term != record.term:
             me = replace(me, forced=True)
-        if lineage.self_sufficient(me, record):
-            decision = lineage.promotion(me, record, {})
+        if rules.self_sufficient(me, record):
+            decision = rules.promotion(me, record, {})
             if decision.action is PromotionStep.PROMOTE:
                 self._compared = True
                 return decision
@@ -227,7 +228,7 @@ class LineageTracker:
         }
         try:
             while tasks:
-                waits = lineage.promotion(me, record, peers).action is PromotionStep.WAIT
+                waits = rules.promotion(me, record, peers).action is PromotionStep.WAIT
                 timeout = None if waits or expected or len(tasks) > 1 else OPTIONAL_PEER_S
                 done, tasks = await asyncio.wait(
                     tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
@@ -241,7 +242,7 @@ class LineageTracker:
         if term and me.verified:  # Otherwise another member may need no such answer.
             await self._await_old_primary(me, group_state, peers, term)
         self.peers, self._compared = peers, True
-        return lineage.promotion(me, record, peers)
+        return rules.promotion(me, record, peers)
 
     async def _await_old_primary(
         self,
@@ -255,14 +256,14 @@ class LineageTracker:
         record, name = group_state.record, group_state.record.primary
 
         def waits(answer: History | None) -> bool:
-            decision = lineage.promotion(me, record, {**peers, name: answer})
+            decision = rules.promotion(me, record, {**peers, name: answer})
             return decision.action is PromotionStep.WAIT
 
         if peers.get(name, History()) is not None or not waits(None) or waits(me.history):
             return
-        if self._awaited[0] != term:
-            self._awaited = (term, self._clock.node_ms() + scaled(DEMOTED_MS))
-        while peers[name] is None and self._clock.node_ms() < self._awaited[1]:
+        if self._wait_term != term:
+            self._wait_term, self._wait_until_ms = term, self._clock.node_ms() + scaled(DEMOTED_MS)
+        while peers[name] is None and self._clock.node_ms() < self._wait_until_ms:
             members = await self._group_record.client.members(me.group)
             if not any(m.member == name and m.state == "live" for m in members):
                 return
@@ -309,9 +310,7 @@ class LineageTracker:
             group_state = await self._group_record.read()
             before = group_state.record if group_state.data == data else LineageRecord()
             me = replace(self._me, history=own, forced=group_state.forced)
-            self._record = replace(
-                lineage.opened(me, before, term, promotable, writer), slack=slack
-            )
+            self._record = replace(rules.opened(me, before, term, promotable, writer), slack=slack)
             self._slot, self._data = slot, data
             await self._write(replaces)
             self.verified = True

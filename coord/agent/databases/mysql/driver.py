@@ -91,9 +91,9 @@ class SemisyncDriver(DatabaseDriver):
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
         """The server restarts on existing data, which may be behind the rest of the group."""
         if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
-            self._progress = 0  # See `LineageTracker.creation_objection`.
+            self._progress = 0  # See `LineageTracker.why_not_create`.
         if self._lock.server_runs():
-            # The first heartbeat precedes `resume`, and an objection would cost a primary its role.
+            # The first heartbeat precedes `resume`, and a problem would cost a primary its role.
             self._cold_start, self._fallback_status = False, None
 
     def use_failsafe(self, failsafe: FailsafeState) -> None:
@@ -102,8 +102,8 @@ class SemisyncDriver(DatabaseDriver):
     @property
     def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
-        objection = self._context.objection or self._context.bootstrap.problem
-        return self._port_problem or self._volumes.problem or objection or unchecked
+        problem = self._context.problem or self._context.bootstrap.problem
+        return self._port_problem or self._volumes.problem or problem or unchecked
 
     # ---- before the server starts ----
 
@@ -174,7 +174,7 @@ class SemisyncDriver(DatabaseDriver):
         elif self._state is None:
             return self._fallback_status
         elif isinstance(self._role, StandbyMonitor):
-            if self._role is self._resumed and self._role.is_uninformed:
+            if self._role is self._resumed and self._role.awaits_first_comparison:
                 return None
             status = self._role.replication(self._state)
         else:
@@ -208,9 +208,9 @@ class SemisyncDriver(DatabaseDriver):
 
     async def _promote(self, role_context: RoleContext) -> None:
         self._run(None)
-        if self._granted_term != role_context.term:  # An operator may have overruled the objection.
+        if self._granted_term != role_context.term:  # An operator may have forced this grant.
             self._granted_term, self._cold_start = role_context.term, False
-            self._context.set_objection("")
+            self._context.set_problem("")
         if self._server.marked(Flag.INCOMPLETE):
             raise Unavailable("its copy of the data is incomplete")
         unblocking = asyncio.create_task(release_locks(self._control))
@@ -219,7 +219,7 @@ class SemisyncDriver(DatabaseDriver):
                 await catch_up(self._context, role_context.term)
             finally:
                 self.set_not_serving("")
-            self._context.set_objection("")
+            self._context.set_problem("")
             self._stop_tasks()  # A running monitoring cycle would enforce a standby's settings.
             self._role = primary = PrimaryMonitor(self._context, role_context)
             await primary.open()

@@ -235,7 +235,7 @@ class PostgresDriver(DatabaseDriver):
             case Step.VALIDATE:
                 await server.validate()
             case Step.CHECK_OTHERS:
-                if reason := await self._lineage.creation_objection():
+                if reason := await self._lineage.why_not_create():
                     raise StorageError(reason)
             case Step.CREATE:
                 self._problem = ""
@@ -507,13 +507,15 @@ class PostgresDriver(DatabaseDriver):
     async def _require_promotable(
         self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> None:
-        self._problem = self._refusal = await self._objection(role_context, own, group_state)
+        self._problem = self._refusal = await self._why_not_promotable(
+            role_context, own, group_state
+        )
         if isinstance(self._monitor, StandbyMonitor):
             self._monitor.problem = ""
         if self._problem:
             raise RetryLater(self._problem)
 
-    async def _objection(
+    async def _why_not_promotable(
         self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> str:
         if reason := eligibility.check_system_identifier(self._context, group_state):

@@ -42,7 +42,8 @@ class CancelledCommits(ABC):
         self._lineage = lineage
         self._last: Sample | None = None
         self._unchanged = 0
-        self._unrecorded = self._logged = False
+        self._unrecorded = False
+        self._logged = False
         self._held: dict[int, ClientSocket | None] = {}
 
     @abstractmethod

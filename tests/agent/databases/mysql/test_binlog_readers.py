@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.agent.databases.mysql.events.scheduler import Events
-from coord.agent.databases.mysql.replication.errant_transactions import Housekeeping
+from coord.agent.databases.mysql.replication.errant_transactions import ErrantTransactions
 from coord.agent.databases.mysql.server import binlog
 from coord.agent.databases.replication.history import History
 from coord.errors import Unavailable
@@ -62,8 +62,8 @@ def transaction(gtid, statement):
 
 async def forgotten(control, applied):
     own = SimpleNamespace(applied=History.mariadb(applied))
-    housekeeping = Housekeeping(control, Events(control, None))
-    await housekeeping.examine(own, History.mariadb("0-1-4"), None)
+    errant = ErrantTransactions(control, Events(control, None))
+    await errant.examine(own, History.mariadb("0-1-4"), None)
     return control.forgotten
 
 

@@ -23,7 +23,7 @@ from coord.agent.databases.mysql.server.state import ServerState
 async def test_only_a_successor_ends_replication(term, owner, running, stops):
     context = Mock(control=AsyncMock(), group_record=AsyncMock(), now=lambda: 0)
     context.server.marked.return_value = False
-    context.source = context.housekeeping.examine = AsyncMock(return_value=None)
+    context.source = context.errant.examine = AsyncMock(return_value=None)
     replica = Mock(source="a:1", running=running)
     context.control.read.return_value = ServerState(replica=replica, ack_enabled=True)
     context.group_record.read.return_value = GroupState("", (), owner_term=term)

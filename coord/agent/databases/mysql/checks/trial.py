@@ -1,4 +1,4 @@
-"""The trial start of MariaDB or MySQL for `coord-agent check`. See ../trial.py."""
+"""The trial start of MariaDB or MySQL for `coord-agent check`. See databases/checks/trial.py."""
 
 import re
 from collections.abc import Iterator

@@ -234,7 +234,7 @@ class Configuration:
         options += [option for option in settings.options if canonical(option) not in managed]
         options += [f"{name}={value}" for name, value in managed.items()]
         if effective.get(SCHEDULER, "").upper() != "DISABLED":
-            options.append(f"{SCHEDULER}=OFF")  # See events.py.
+            options.append(f"{SCHEDULER}=OFF")  # See events/scheduler.py.
         return options
 
     def init_statements(self) -> str:

@@ -18,7 +18,7 @@ from pymysql.charset import charset_by_name
 
 from coord.agent.databases.mysql.config.options import identifier, quoted
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
-from coord.agent.databases.mysql.events import statements as event_statements
+from coord.agent.databases.mysql.events import statements
 from coord.agent.databases.mysql.events.statements import Name
 from coord.agent.databases.mysql.server import binlog
 from coord.agent.databases.mysql.server.connections import Row, error_number, rejected
@@ -236,7 +236,7 @@ class Events:
         if schemas := {event["db"] for event in await self._server.query(self._query)}:
             async for entry in binlog.entries(self._server, record.position):
                 if entry.kind == "Query":
-                    event_statements.apply(enabled, entry.text, entry.schema, schemas)
+                    statements.apply(enabled, entry.text, entry.schema, schemas)
         return replace(record, enabled=enabled)
 
     async def _load(self) -> Record:

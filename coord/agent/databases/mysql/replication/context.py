@@ -10,7 +10,7 @@ from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
 from coord.agent.databases.lineage.rules import Acks
 from coord.agent.databases.lineage.tracker import LineageTracker
 from coord.agent.databases.mysql.events.scheduler import Events
-from coord.agent.databases.mysql.replication.errant_transactions import Housekeeping
+from coord.agent.databases.mysql.replication.errant_transactions import ErrantTransactions
 from coord.agent.databases.mysql.server.control import ReplicationControl
 from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.replication.history import History
@@ -62,26 +62,25 @@ class Context:
         )
         self.bootstrap = Bootstrap(self.settings, MYSQL, clock, set_not_serving)
         self.events = Events(control, clock)
-        self.housekeeping = Housekeeping(control, self.events)
+        self.errant = ErrantTransactions(control, self.events)
         self._clock = clock
         self.peer_states: dict[str, ServerState] = {}
         """The last state read from each peer for the lineage tracker, by address."""
-        self.objection = ""
+        self.problem = ""
         """Why this copy must not be promoted."""
 
     def forget_server(self) -> None:
         """Call before each start of the server, whose data may have been replaced."""
         self.events = Events(self.control, self._clock)
-        self.housekeeping = Housekeeping(self.control, self.events)
+        self.errant = ErrantTransactions(self.control, self.events)
 
-    def set_objection(self, reason: str) -> None:
-        """Set or clear the objection."""
-        if reason and reason != self.objection:
+    def set_problem(self, reason: str) -> None:
+        if reason and reason != self.problem:
             log.warning("not promotable: %s", reason)
-        self.objection = reason
+        self.problem = reason
 
     def refuse(self, reason: str) -> NoReturn:
-        self.set_objection(reason)
+        self.set_problem(reason)
         raise RetryLater(reason)
 
     def unmanaged_source(self, own: ServerState, group_state: GroupState) -> str:

@@ -51,7 +51,7 @@ def _is_among(gtid: History, extra: History) -> bool:
     return any(first <= spans[-1][1] <= last for first, last in extra.ranges.get(source, ()))
 
 
-class Housekeeping:
+class ErrantTransactions:
     """For one server process. Methods raise CoordError."""
 
     def __init__(self, control: ReplicationControl, events: Events) -> None:
@@ -59,47 +59,48 @@ class Housekeeping:
         self._server = control.server
         self._events = events
         self._parse = History.mysql if isinstance(self._server.settings, Mysql) else History.mariadb
-        self.excused = History()
+        self.harmless = History()
         """Errant transactions without data that the server still lists."""
-        self._refused = History()
+        self._unresolved = History()
         self._clean: Position | None = None
         """No unexamined errant transaction precedes it."""
 
     def without(self, history: History, shared: History | None = None) -> History:
-        """Remove the excused transactions, except those that have become part of `shared`."""
-        excused = self.excused - (shared or History())
-        return history - excused if excused else history
+        """Remove the harmless transactions, except those that have become part of `shared`."""
+        harmless = self.harmless - (shared or History())
+        return history - harmless if harmless else history
 
     async def examine(self, own: ServerState, legitimate: History, end: Position | None) -> bool:
-        """Excuse what `own` has beyond `legitimate`, if it can be. True: `own` is outdated.
+        """Resolve what `own` has beyond `legitimate`, if it changed no data.
 
-        `end`: where the binary log ended some time before `own` was read.
+        `end`: where the binary log ended some time before `own` was read. Returns True if the
+        server's GTIDs were changed, so that `own` is outdated.
         """
         extra = self.without(own.applied - legitimate)
         if not extra:
             self._clean = end or self._clean
             return False
-        if extra == self._refused:
+        if extra == self._unresolved:
             return False
         # A MariaDB GTID hides earlier ones. If they need a clone, their log must be set aside.
         rest = self._parse(str(self.without(History(own.applied.ranges)) - extra))
         start = await self._start(extra, legitimate) if legitimate.contains(rest) else None
-        if start and await self._harmless(extra, start):
+        if start and await self._change_no_data(extra, start):
             log.warning("these errant transactions changed no data, and need no clone: %s", extra)
             if isinstance(self._server.settings, Mysql):
-                self.excused |= extra
+                self.harmless |= extra
                 return False
             self._clean = None  # The new log reuses the names of the files.
             async with self._events.replacing_log():
                 if await self._control.forget(extra):
                     return True
-        self._refused = extra
+        self._unresolved = extra
         return False
 
     async def share(self, address: str, primary: ServerState) -> None:
-        """Give the primary the excused GTIDs, so that no member will ask for them after their log
+        """Give the primary the harmless GTIDs, so that no member will ask for them after their log
         is gone. Call it while this standby replicates, since commits may wait for it."""
-        if primary.writable and (missing := self.excused - (primary.history or primary.applied)):
+        if primary.writable and (missing := self.harmless - (primary.history or primary.applied)):
             statements = [
                 statement
                 for source, spans in missing.ranges.items()
@@ -126,7 +127,7 @@ class Housekeeping:
                         return start
         return None
 
-    async def _harmless(self, extra: History, start: Position) -> bool:
+    async def _change_no_data(self, extra: History, start: Position) -> bool:
         found, errant = History(), False
         async for entry in binlog.entries(self._server, start):
             if entry.kind.startswith("Gtid") and (match := GTID.search(entry.text)):

@@ -1,4 +1,4 @@
-"""Brings a candidate up to date, as far as lineage.py requires for its promotion."""
+"""Brings a candidate up to date, as far as the lineage rules require for its promotion."""
 
 import asyncio
 import logging
@@ -29,7 +29,7 @@ INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
 async def catch_up(context: Context, term: int) -> None:
     """Return when the server has applied every acknowledged commit, or an operator has accepted
-    the loss. Otherwise set the objection and raise RetryLater."""
+    the loss. Otherwise set `context.problem` and raise RetryLater."""
     tracker = context.tracker
     if not tracker.verified:
         group_state = await context.group_record.read()
@@ -40,9 +40,9 @@ async def catch_up(context: Context, term: int) -> None:
     failed: dict[str, str] = {}
     while True:
         own = await _apply_relay_log(context, term)
-        if context.housekeeping.excused:
+        if context.errant.harmless:
             record = (await context.group_record.read()).record
-            own = context.housekeeping.without(own, record.position)
+            own = context.errant.without(own, record.position)
         decision = await tracker.promotion(own, term, without=failed)
         if decision.action is PromotionStep.PROMOTE:
             return
@@ -145,7 +145,7 @@ async def _drain(context: Context) -> History:
             if position != last or work is None or work >= least:
                 last, least, advanced_ms = position, (work or 0) + WORK_MIN, context.now()
             is_stalled = context.now() - advanced_ms >= scaled(PROMOTION_STALL_MS)
-            if is_stalled and await context.group_record.leaves_to_successor():
+            if is_stalled and await context.group_record.should_give_up_promotion():
                 context.refuse("applying its relay log makes no progress; see SHOW PROCESSLIST")
         return draining.result().applied
     finally:

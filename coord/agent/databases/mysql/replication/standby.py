@@ -73,7 +73,7 @@ class StandbyMonitor:
         """Replication has been restarted since it last worked."""
         self._recovered = False
         self._relay_log_error = ""
-        self._waiting = ""
+        self._wait_reason = ""
         """Why replication has not been started."""
         self._answered_ms: NodeMs | None = None
         """When a node last answered."""
@@ -96,7 +96,7 @@ class StandbyMonitor:
         return not self.following.is_set() and self._context.now() < self._joining_until
 
     @property
-    def is_uninformed(self) -> bool:
+    def awaits_first_comparison(self) -> bool:
         """Whether its first look at the primary and the group's record is still to come."""
         return self._source is None and self._joining()
 
@@ -136,7 +136,7 @@ class StandbyMonitor:
             state, detail = ReplicationState.STOPPED, _stop_reason(replica)
         elif replica is None or not replica.connected or not replica.applying:
             state = ReplicationState.DISCONNECTED
-            detail = self._waiting or (replica and replica.receive_error) or "it has no source"
+            detail = self._wait_reason or (replica and replica.receive_error) or "it has no source"
         elif source and replica.source != source.address:
             state = ReplicationState.DISCONNECTED
             detail = f"it replicates from {replica.source}, which is not the primary"
@@ -175,9 +175,9 @@ class StandbyMonitor:
             context.restart("the group has another database")
             return
         try:
-            source, self._waiting = await context.source(group_state), "there is no primary"
+            source, self._wait_reason = await context.source(group_state), "there is no primary"
         except Unavailable as error:
-            source, self._waiting = None, f"cannot query the primary: {error.message}"
+            source, self._wait_reason = None, f"cannot query the primary: {error.message}"
             no_tls = error_number(error) == CR.CR_SSL_CONNECTION_ERROR
             if no_tls and own.replica and own.replica.receiving:
                 # MariaDB's replication thread falls back to plaintext.
@@ -186,19 +186,19 @@ class StandbyMonitor:
                     self._term = 0
                     await self._control.execute("STOP REPLICA IO_THREAD")
         async with self._changing:
-            if await self._excuse(own, source, group_state, log_end):
+            if await self._resolve_errant(own, source, group_state, log_end):
                 return
         shared = group_state.record.position
-        history = context.housekeeping.without(own.history or own.applied, shared)
+        history = context.errant.without(own.history or own.applied, shared)
         if source is None:
             self._lag = None
             await self._leave_former_primary(group_state)
             if self._joining() and self._successor_term == group_state.owner_term:
                 return  # A comparison would wait for the lost host, and delay the next cycle.
-            objection = self._defect(own) or context.unmanaged_source(own, group_state)
-            context.set_objection(objection or await context.tracker.objection(history))
+            problem = self._defect(own) or context.unmanaged_source(own, group_state)
+            context.set_problem(problem or await context.tracker.why_not_promotable(history))
             return
-        self._source, self._waiting = source, ""
+        self._source, self._wait_reason = source, ""
         self._compare_progress(own, source)
         self._listed = not group_state.promotable or context.member in group_state.promotable
         if server.marked(Flag.REINIT):
@@ -212,7 +212,7 @@ class StandbyMonitor:
                 if self._term == term:  # Otherwise `_check_last_primary` has outdated `own`.
                     await self._follow(own, source, group_state)
         elif decision.action is PromotionStep.WAIT:
-            context.set_objection(decision.reason)
+            context.set_problem(decision.reason)
         else:
             self._reclone(await self._keep_log(own, decision))
 
@@ -239,7 +239,7 @@ class StandbyMonitor:
         server, extra = self._context.server, decision.diverged
         if not decision.expendable:
             return decision
-        self._context.set_objection(self._context.objection or decision.reason)
+        self._context.set_problem(self._context.problem or decision.reason)
         tool = "mysqlbinlog" if isinstance(server.settings, Mysql) else "mariadb-binlog"
         reason = (
             f"the primary never had the transactions {extra}; read them there with: {tool} -v *"
@@ -291,13 +291,13 @@ class StandbyMonitor:
         source = source._replace(state=await self._control.read(source.address))
         if self._term not in (0, source.term) or self._is_answered():
             return
-        if await self._excuse(own, source, group_state, None):
+        if await self._resolve_errant(own, source, group_state, None):
             return
         if self._compare(own, source, group_state).action is PromotionStep.FOLLOW:
             # The list of promotable standbys stands in for the regions, which only the nodes know.
             is_nearby = bool(self._context.settings.synchronous_regions) and not self._listed
             self._source = source = source._replace(is_nearby=is_nearby)
-            self._context.set_objection(self._defect(own))
+            self._context.set_problem(self._defect(own))
             await self._follow(own, source, group_state)
 
     def _is_answered(self) -> bool:
@@ -316,11 +316,11 @@ class StandbyMonitor:
         self._recovered = True
         return own
 
-    async def _excuse(
+    async def _resolve_errant(
         self, own: ServerState, source: Source | None, group_state: GroupState, end: Position | None
     ) -> bool:
         """Deal with errant transactions that changed no data. True: `own` is outdated."""
-        housekeeping, record = self._context.housekeeping, group_state.record
+        transactions, record = self._context.errant, group_state.record
         if source is None:
             if record.primary == self._context.member:
                 return False
@@ -330,12 +330,12 @@ class StandbyMonitor:
             legitimate = source.state.history | record.confirmed
         else:
             return False
-        if await housekeeping.examine(own, legitimate, end):
+        if await transactions.examine(own, legitimate, end):
             self._recovered, self._relay_log_error = False, ""
             return True
         if source and own.replica and own.replica.connected:
             with suppress(Unavailable):  # The next cycle tries again.
-                await housekeeping.share(source.address, source.state)
+                await transactions.share(source.address, source.state)
         return False
 
     def _compare(
@@ -348,7 +348,7 @@ class StandbyMonitor:
     ) -> PromotionDecision:
         was_replica = own.replica is not None or self._context.server.marked(Flag.BEHIND)
         return self._context.tracker.following(
-            self._context.housekeeping.without(own.history or own.applied, source.state.history),
+            self._context.errant.without(own.history or own.applied, source.state.history),
             source.state.history,
             group_state=group_state,
             log_missing=log_missing,
@@ -383,7 +383,9 @@ class StandbyMonitor:
             # last commits after a crash, acknowledged or not (MDEV-33465).
             await control.enforce({control.ack_variable: int(acks)})
         if acks and not self._listed and self._lists_first(source):
-            self._waiting = "the primary has not listed it yet; can its agent reach this server?"
+            self._wait_reason = (
+                "the primary has not listed it yet; can its agent reach this server?"
+            )
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
                 self._term = 0
@@ -414,12 +416,12 @@ class StandbyMonitor:
                 await control.reconnect(source.address)
             self._started(source)
         elif not replica.running:
-            context.set_objection(_stop_reason(replica))
+            context.set_problem(_stop_reason(replica))
             if replica.failure and context.now() >= self._retry_at:
                 await self._retry(own, replica, source, group_state)
         elif not self._retried or context.now() >= self._retry_at or not self._lag:
             self._retried = False
-            context.set_objection(self._defect(own))
+            context.set_problem(self._defect(own))
             if replica.connected and (self._listed or not eligible(settings.synchronous_mode, own)):
                 self.following.set()
 

@@ -1,4 +1,4 @@
-"""What to do before MariaDB or MySQL starts. No I/O; see ../start_plan.py.
+"""What to do before MariaDB or MySQL starts. No I/O; see databases/start_plan.py.
 
 startup.py reads the facts and runs the steps. Their values are the manual's text.
 """

@@ -1,4 +1,4 @@
-"""Before the server starts: reads the facts and runs the steps of start_rules.py."""
+"""Before the server starts: reads the facts and runs the steps of rules.py."""
 
 import asyncio
 import logging
@@ -34,7 +34,8 @@ class Startup:
         """Not stored: after a failure or a crash the copy is compared with the primary again."""
         self._runner = StartRunner(RULES)
         self._group_state = UNKNOWN
-        self._source = self._clone_reason = ""
+        self._source = ""
+        self._clone_reason = ""
         self._staged = ""
         """The name of the database that has been staged."""
         self._failure = ""
@@ -115,9 +116,9 @@ class Startup:
             case Step.INSTALL:
                 await self._install(self._group_state.data)
             case Step.CHECK_OTHERS:
-                if reason := await context.tracker.creation_objection():
+                if reason := await context.tracker.why_not_create():
                     context.refuse(reason)
-                context.set_objection("")
+                context.set_problem("")
             case Step.CREATE:
                 # A result that could not be registered yet is reused.
                 if not self._staged or not server.directory.staged():
@@ -138,7 +139,7 @@ class Startup:
             case Step.CLONE | Step.CLONE_EXPENDABLE:
                 await self._clone(expendable=step is Step.CLONE_EXPENDABLE)
             case Step.START_CANDIDATE:
-                context.set_objection("")
+                context.set_problem("")
             case Step.START_STANDBY:
                 server.mark(Flag.DIVERGED, on=False)
             case Step.WAIT_FOR_SOURCE:
@@ -161,7 +162,7 @@ class Startup:
 
     def _report_clone(self, reason: str) -> None:
         self._clone_reason = reason
-        self._context.set_objection("; ".join(filter(None, (reason, self._failure))))
+        self._context.set_problem("; ".join(filter(None, (reason, self._failure))))
 
     async def _clone(self, *, expendable: bool) -> None:
         """A failure ends the attempt, because `reinit --discard` has deleted the data by then."""

@@ -24,7 +24,8 @@ class AckCount:
         self._current_ms = dict.fromkeys(listed, now)
         """When each standby last had all that the primary had a cycle before."""
         self._earlier = History()
-        self._acknowledged = (-1, now)
+        self._acknowledged: int | None = None
+        self._advanced_ms = now
 
     @property
     def value(self) -> int:
@@ -50,8 +51,8 @@ class AckCount:
             n: at for n, at in self._current_ms.items() if now - at <= scaled(STALL_MS)
         }
         self._current_ms.pop(leaving, None)
-        if not primary.waiting or primary.acknowledged != self._acknowledged[0]:
-            self._acknowledged = (primary.acknowledged, now)
-        if now - self._acknowledged[1] >= 2 * scaled(STALL_MS):  # Acknowledgements are being lost.
+        if not primary.waiting or primary.acknowledged != self._acknowledged:
+            self._acknowledged, self._advanced_ms = primary.acknowledged, now
+        if now - self._advanced_ms >= 2 * scaled(STALL_MS):  # Acknowledgements are being lost.
             self._current_ms = {}
         self._earlier = primary.history or primary.applied

@@ -37,7 +37,8 @@ class Promotable:
         self._synchronous_mode = synchronous_mode
         self._address = address
         self._seen_ms = dict.fromkeys(listed, now)
-        self._acknowledged = (-1, now)
+        self._acknowledged: int | None = None
+        self._advanced_ms = now
         """The primary's counter, and when its commits last were not stuck."""
         self._earlier = History()
 
@@ -73,9 +74,9 @@ class Promotable:
                 for name, at in seen.items()
                 if now - at <= scaled(ABSENT_MS[self._synchronous_mode])
             }
-        if ack_count > 1 or not primary.waiting or primary.acknowledged != self._acknowledged[0]:
-            self._acknowledged = (primary.acknowledged, now)
-        if self._synchronous_mode == SynchronousMode.ON and now - self._acknowledged[1] >= scaled(
+        if ack_count > 1 or not primary.waiting or primary.acknowledged != self._acknowledged:
+            self._acknowledged, self._advanced_ms = primary.acknowledged, now
+        if self._synchronous_mode == SynchronousMode.ON and now - self._advanced_ms >= scaled(
             STALL_MS
         ):
             seen = {}

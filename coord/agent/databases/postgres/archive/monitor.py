@@ -54,15 +54,16 @@ class ArchiveMonitor(Monitor):
         self._session = SqlSession(context.server)
         self._remote = SqlSession(context.server)
         self._sessions = [self._session, self._remote]
-        self._mode = ""
+        self._mode: str | None = None
         """The running server's archive_mode; empty if it is not known yet."""
         self._store: Store | None = None
         self._backlog: Backlog | None = None
         self._collector: Collector | None = None
         self._primary: reading.Primary | None = None
         self._warnings: dict[str, list[StatusWarning]] = {}
-        self._archived = -1
-        self._advanced_ms = self._woken_ms = NodeMs(0)
+        self._archived: int | None = None
+        self._advanced_ms = NodeMs(0)
+        self._woken_ms = NodeMs(0)
         self._kept_ms: NodeMs | None = None
 
     @property
@@ -192,7 +193,7 @@ class ArchiveMonitor(Monitor):
         if self._collector:
             self._collector.close()
         self._store = self._backlog = self._collector = self._primary = None
-        self._mode, self._archived = "", -1
+        self._mode = self._archived = None
         self._warnings.clear()
 
     def limit_shutdown(self) -> None:

@@ -93,7 +93,7 @@ class Parameter(NamedTuple):
     value: str
     """Without a unit, like `default`."""
     default: str
-    flagged: bool
+    pending_restart: bool
 
 
 class Examiner:
@@ -207,7 +207,7 @@ def _invalid(lines: list[Line], running: Mapping[str, Parameter]) -> list[Line]:
     return [
         line
         for line in rejected
-        if (one := running.get(line.name or "")) and not (one.is_text or one.flagged)
+        if (one := running.get(line.name or "")) and not (one.is_text or one.pending_restart)
     ]
 
 

@@ -12,7 +12,7 @@ from coord.agent.databases.lineage.group_record import GroupState, nearby
 from coord.agent.databases.postgres.archive.foreign import foreign_timeline
 from coord.agent.databases.postgres.config.binaries import data_version
 from coord.agent.databases.postgres.monitor import Context, Monitor
-from coord.agent.databases.postgres.replication import external as duties
+from coord.agent.databases.postgres.replication import external
 from coord.agent.databases.postgres.replication import slots, verify
 from coord.agent.databases.postgres.replication.commit_waits import (
     PostgresCancellations,
@@ -412,8 +412,8 @@ class PrimaryMonitor(Monitor):
         self._warn(
             ReplicationCode.LOGICAL_SLOTS_AT_RISK, slots.logical_slot_warning(found, version)
         )
-        self._warn(ReplicationCode.PHYSICAL_SLOTS_AT_RISK, duties.physical_slot_warning(found))
-        subscriptions = await duties.subscription_warning(self._session, self._synchronous_mode)
+        self._warn(ReplicationCode.PHYSICAL_SLOTS_AT_RISK, external.physical_slot_warning(found))
+        subscriptions = await external.subscription_warning(self._session, self._synchronous_mode)
         self._warn(ReplicationCode.SUBSCRIPTIONS_AT_RISK, subscriptions)
         return SLOTS_CYCLE_S
 

@@ -111,6 +111,6 @@ async def await_promotion(context: Context, session: SqlSession) -> None:
 async def _limit_stall(context: Context, stalled_ms: int, wait_event: str | None) -> None:
     if stalled_ms < scaled(PROMOTION_STALL_MS):
         return
-    if stalled_ms >= scaled(STALLED_MS) or await context.group_record.leaves_to_successor():
+    if stalled_ms >= scaled(STALLED_MS) or await context.group_record.should_give_up_promotion():
         cause = "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
         raise Unavailable(f"the promotion made no progress for {stalled_ms // 1000} s; {cause}")

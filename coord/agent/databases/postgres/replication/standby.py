@@ -86,16 +86,16 @@ class StandbyMonitor(Monitor):
         self._upstream: Upstream | None = None
         self._mismatch = ""
         self._mismatches = 0
-        self._blocked = ""
+        self._catch_up_problem = ""
         """Why it cannot catch up, where only the operator can decide what to do."""
-        self._starved_at: int | None = None
+        self._idle_at_lsn: int | None = None
         self._applied: int | None = None
         self._advanced_ms: NodeMs | None = None
         self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
         self._recovered_ms = context.clock.node_ms()
-        self._objection = ""
+        self._promotion_problem = ""
         self._is_nearby = False
 
     def start(self) -> None:
@@ -229,14 +229,14 @@ class StandbyMonitor(Monitor):
     def _classify(self, own: ServerState, now: NodeMs) -> tuple[ReplicationState, str]:
         if own.paused:
             return ReplicationState.STOPPED, "replay is paused; run: SELECT pg_wal_replay_resume()"
-        if self._mismatch or self._blocked:
-            return ReplicationState.STOPPED, self._mismatch or self._blocked
+        if self._mismatch or self._catch_up_problem:
+            return ReplicationState.STOPPED, self._mismatch or self._catch_up_problem
         if own.streaming:
             return ReplicationState.STREAMING, ""
         if own.delayed or (self._advanced_ms and now - self._advanced_ms <= scaled(RECENT_MS)):
             return ReplicationState.CATCHING_UP, ""
-        if self._objection:
-            return ReplicationState.DISCONNECTED, self._objection
+        if self._promotion_problem:
+            return ReplicationState.DISCONNECTED, self._promotion_problem
         if self._address:
             return ReplicationState.DISCONNECTED, f"no WAL from {self._address}; see the server log"
         return ReplicationState.DISCONNECTED, "read-only until the group has a primary"
@@ -301,16 +301,16 @@ class StandbyMonitor(Monitor):
         upstream = await self._read_primary(owner.address) if owner and group_state.data else None
         self._upstream = upstream
         if upstream is None:
-            objection = await self._find_objection(group_state)
-            if objection and objection != self._objection:
-                log.warning("not promotable: %s", objection)
-            self._objection = objection
+            problem = await self._why_not_promotable(group_state)
+            if problem and problem != self._promotion_problem:
+                log.warning("not promotable: %s", problem)
+            self._promotion_problem = problem
             if not self.candidate:
                 # The coordinator chooses no unlisted member anyway, so that one may serve reads.
                 listed = not group_state.promotable or context.identity.id in group_state.promotable
-                self.problem = objection if listed else ""
+                self.problem = problem if listed else ""
         elif not self.candidate and own.in_recovery:
-            self._objection = ""
+            self._promotion_problem = ""
             await self._compare(own, upstream.state, group_state)
         return UNVERIFIED_CYCLE_S if upstream and not context.lineage.verified else None
 
@@ -333,23 +333,25 @@ class StandbyMonitor(Monitor):
             return None
         return Upstream(state, sender == [(True,)], self._context.clock.node_ms())
 
-    async def _find_objection(self, group_state: GroupState) -> str:
+    async def _why_not_promotable(self, group_state: GroupState) -> str:
         context = self._context
         if eligibility.is_approved_upgrade(self._server, group_state):
             return ""
         if reason := eligibility.manual_promotion_reason(context, group_state):
             return reason
-        return await context.lineage.objection((await read_final_state(self.session)).stored)
+        return await context.lineage.why_not_promotable(
+            (await read_final_state(self.session)).stored
+        )
 
     async def _compare(
         self, own: ServerState, primary: ServerState, group_state: GroupState
     ) -> None:
         server, lineage, address = self._server, self._context.lineage, self._remote.address
-        starved = await self._lacks_wal(own)
-        self._blocked = ""
-        if starved and own.has_archive:
+        lacks_wal = await self._lacks_wal(own)
+        self._catch_up_problem = ""
+        if lacks_wal and own.has_archive:
             # A failing restore_command does not show whether the file or the archive is missing.
-            self._blocked = (
+            self._catch_up_problem = (
                 "the primary no longer has the WAL that it needs, and restore_command does not "
                 "deliver it; repair the archive, or run: coord-agent reinit"
             )
@@ -362,10 +364,10 @@ class StandbyMonitor(Monitor):
             primary.applied,
             group_state=group_state,
             can_rewind=True,
-            log_missing=starved and not own.has_archive,
+            log_missing=lacks_wal and not own.has_archive,
         )
         if decision.action is PromotionStep.WAIT:
-            self._blocked = decision.reason
+            self._catch_up_problem = decision.reason
         elif decision.action is not PromotionStep.FOLLOW:
             log.warning("this standby cannot follow %s: %s", address, decision.reason)
             server.mark(Flag.REWIND if decision.action is PromotionStep.REWIND else Flag.CLONE)
@@ -374,7 +376,7 @@ class StandbyMonitor(Monitor):
             self._restart(f"it must be rewound before it can follow {address}")
         else:
             lineage.observe(own.stored, primary.applied)
-            self.problem = self._blocked
+            self.problem = self._catch_up_problem
             if own.streaming:
                 server.mark(Flag.CLONE, on=False)
             if address != self._address or server.login_changed(address):
@@ -387,7 +389,7 @@ class StandbyMonitor(Monitor):
         waits = own.waits_for_wal or own.waits_for_archive
         idle = waits and not own.paused and not own.streaming
         # Twice, because the position and the wait event are not read at the same instant.
-        repeated, self._starved_at = self._starved_at == position, position if idle else None
+        repeated, self._idle_at_lsn = self._idle_at_lsn == position, position if idle else None
         if not (idle and repeated):
             return False
         needed = position + 1  # Before version 17, a segment's first byte maps to the one before.

@@ -1,4 +1,4 @@
-"""Reads the facts of start_rules.py from the stopped server's files, the nodes and other members.
+"""Reads the facts of rules.py from the stopped server's files, the nodes and other members.
 Nothing here changes a file."""
 
 import asyncio

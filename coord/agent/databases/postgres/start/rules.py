@@ -1,6 +1,6 @@
-"""What to do before PostgreSQL starts. No I/O; see ../start_plan.py.
+"""What to do before PostgreSQL starts. No I/O; see databases/start_plan.py.
 
-start_facts.py reads the facts, and driver.py runs the steps. Their values are the manual's text.
+facts.py reads the facts, and driver.py runs the steps. Their values are the manual's text.
 """
 
 from enum import Enum, unique

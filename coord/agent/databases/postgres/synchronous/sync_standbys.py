@@ -93,7 +93,7 @@ class SyncStandbys:
     _seen_ms: dict[str, NodeMs] = field(default_factory=dict)
     _advanced: dict[str, tuple[int, NodeMs]] = field(default_factory=dict)
     """Connected standby -> its position, and when it last advanced or had everything."""
-    _targets: dict[str, tuple[NodeMs, int]] = field(default_factory=dict)
+    _targets: dict[str, tuple[NodeMs, int | None]] = field(default_factory=dict)
     """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
 
     @property
@@ -228,11 +228,11 @@ class SyncStandbys:
         for one in self.awaited:
             if one in self.promotable:
                 continue
-            since_ms, target = self._targets.get(one, (now, -1))
-            if target < 0 and now - since_ms >= scaled(SETTLE_MS):
+            since_ms, target = self._targets.get(one, (now, None))
+            if target is None and now - since_ms >= scaled(SETTLE_MS):
                 target = position
             self._targets[one] = (since_ms, target)
-            if 0 <= target <= streaming[one]:
+            if target is not None and target <= streaming[one]:
                 del self._targets[one]
                 return SetPromotable((*self.promotable, one))
         return None
