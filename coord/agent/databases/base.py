@@ -35,11 +35,11 @@ class DatabaseDriver(Driver):
     """
 
     on_restart: Callable[[str], None] | None = None
-    """Set by the agent."""
+    """Set by the agent. Drivers call it through `request_restart`."""
     not_serving: str = ""
     """Why the server cannot commit under its term, although it is not at fault."""
     on_change: Callable[[], None] | None = None
-    """Set by the agent. Call it when `not_serving` has changed."""
+    """Set by the agent. `set_not_serving` calls it after each change."""
     lease_tracker: LeaseTracker | None = None
     """The member's lease state. Set by the agent."""
     leaving: LeavingStandby | None = None
@@ -47,9 +47,10 @@ class DatabaseDriver(Driver):
     quorum_commit: bool = False
     """Commits wait for some of the synchronous standbys, whichever answer first."""
     _overdue: frozenset[tuple[int, str]] = frozenset()
-    """The transactions that outlasted the last `prepare_move`."""
+    """The transactions that outlasted the last `prepare_move`. The next `close_sessions` does not
+    wait for them again, and empties this."""
     _port_problem: str = ""
-    """Why the last `_require_port` failed."""
+    """Why the last `_require_port` failed; empty if it passed."""
 
     @abstractmethod
     async def check(self) -> str:

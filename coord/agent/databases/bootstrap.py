@@ -56,9 +56,14 @@ class Bootstrap:
         self._report = report
         self._restores = bool(settings.bootstrap_command)
         self._failure = ""
+        """Why the last failed attempt failed. Only `end` clears it."""
         self._pause_ms = FIRST_PAUSE_MS
+        """The pause after the next failure. Each failure doubles it, up to a limit."""
         self._retry_ms = NodeMs(0)
+        """No attempt begins before this time."""
         self.progress: int | None = None
+        """What the member reports while it has no data: WILL_RESTORE, or RESTORING during an
+        attempt. None if it has nothing to restore."""
         with suppress(OSError):  # The driver reports it.
             if settings.bootstrap_command and is_empty(settings.data, layout):
                 self.progress = WILL_RESTORE

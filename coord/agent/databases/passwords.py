@@ -24,7 +24,10 @@ class Passwords:
         """The first is the one that the agent sets. Empty ones are ignored."""
         self._all = tuple(dict.fromkeys(filter(None, passwords))) or ("",)
         self._accepted: dict[str, str] = {}
+        """By address: the password of the last successful login."""
         self._last = self._all[0]
+        """The password of the last successful login anywhere; at first, the one that the agent
+        sets."""
 
     @property
     def rotating(self) -> bool:

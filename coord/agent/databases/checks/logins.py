@@ -58,7 +58,9 @@ class Hosts:
 
     def __init__(self) -> None:
         self._found: dict[str, list[str]] = {}
+        """The networks of exactly the names in the last `look_up`."""
         self._expires = 0.0
+        """When `_found` is outdated, in seconds of the event loop's clock."""
 
     async def look_up(self, names: set[str]) -> dict[str, list[str]]:
         """The networks of each name. If a lookup fails, its last result stays, or none."""

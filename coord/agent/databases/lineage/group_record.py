@@ -86,17 +86,23 @@ class GroupRecord:
         """`session` returns the member's current session id, as proof that it owns the slot."""
         self._session = session
         self.has_lineage = False
-        """As in the last response."""
+        """`GroupState.has_lineage` of the last response; False before the first."""
         self.failsafe = FailsafeState(clock)
-        """Replaced by the member's."""
+        """What the member knows while no node answers. The driver's `use_failsafe` replaces this
+        placeholder. Each response updates its promotable members."""
         self.leaving = LeavingStandby()
+        """The same object as the driver's `leaving`, here for the primary's monitor."""
         self._sequence = 0
+        """Numbers the writes of the lineage, so that a delayed one cannot replace a later one. It
+        only grows, and is at least the highest number that a response has shown."""
         self._may_give_up_at_ms = NodeMs(0)
+        """Set when a promotion is given up. Until this time, no other is."""
         self._group = identity.group
         self._clock = clock
         self._rng = SystemRandomSource()
         self._pending: tuple[object, str] = (None, "")
-        """The last update with an unknown outcome, and its request id."""
+        """The arguments and request id of a `set_promotable` whose outcome is not known yet. A call
+        with the same arguments reuses the id, so that the nodes apply it only once."""
         credentials = {
             "tls": identity.tls,
             "token": identity.token or None,

@@ -7,8 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from coord.agent.databases.bootstrap import HAS_DATA, RESTORING, WILL_RESTORE
-from coord.agent.databases.lineage import continuity
-from coord.agent.databases.lineage import rules
+from coord.agent.databases.lineage import continuity, rules
 from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
 from coord.agent.databases.lineage.rules import (
     Acks,
@@ -55,10 +54,12 @@ class LineageTracker:
         """`read_peer(address)`: all that the server there has on disk, applied or not. Empty if it
         has no copy of this database; None or CoordError if that is not known yet."""
         self.verified = False
-        """See `PromotionCandidate.verified`."""
+        """This copy is known not to be an old snapshot. Set when it is recorded as the primary's or
+        reaches `_target`, and cleared by `reset`. A new agent begins without it."""
         self.addresses: dict[str, str] = {}
+        """The other members' addresses, as of the last decision that had to ask them."""
         self.peers: dict[str, History | None] = {}
-        """The other members' addresses and answers at the last decision."""
+        """Their histories in that decision. None: it did not answer, or was not asked."""
         self._me = PromotionCandidate(
             group=identity.group,
             member=identity.id,
@@ -66,6 +67,7 @@ class LineageTracker:
             synchronous_mode=settings.synchronous_mode,
             acks=acks,
         )
+        """The facts that never change. Each decision fills in the others on a copy."""
         self._group_record = group_record
         self._clock = clock
         self._directory = settings.data
@@ -74,17 +76,31 @@ class LineageTracker:
         """The members last seen with a bootstrap_command. They may be down after a failure."""
         self._read_peer = read_peer
         self._target: History | None = None
+        """What an open primary had when it was first observed. It stays fixed, because a standby
+        may never reach a busy primary's newest position, unless a later primary lacks it."""
         self._compared = False
+        """Under this agent, the copy was found able to follow a primary, or the rules of promotion
+        were applied to it, with any result. Never cleared."""
         self._answers: dict[str, tuple[History, int, MemberMs]] = {}
-        """Member -> its last answer, the recorded term then, and the time."""
+        """Member -> its last history, the record's term then, and the time. No answer is stored
+        while the recorded term still runs, because its primary may commit more. `observe` drops
+        them."""
         self._wait_term = 0
+        """The last term in which `_await_old_primary` had to wait; 0 if there was none."""
         self._wait_until_ms = 0.0
-        """The last term in which it waited for the old primary, and until when."""
+        """The end of that wait. All attempts at promotion in one term share it."""
         self._writing = asyncio.Lock()
+        """Held from a change of `_record` to the end of its write, as several tasks refresh it."""
         self._slot, self._data = 0, ""
+        """The slot and the database's identifier, as given to the last `open`."""
         self._record = LineageRecord()
+        """What the nodes should have. Its term is 0 before the first `open`. From one `open` to the
+        next, its `position` and `confirmed` only grow."""
         self._written: LineageRecord | None = None
+        """What the nodes are known to have. None from the start of a write until it succeeds, so
+        that `refresh` repeats one that failed or was cancelled."""
         self._written_ms = MemberMs(0)
+        """When the last write succeeded."""
 
     async def why_not_create(self) -> str:
         """For an empty member of a group without a recorded database: why it must not create one.

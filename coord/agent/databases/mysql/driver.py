@@ -78,18 +78,34 @@ class SemisyncDriver(DatabaseDriver):
         self._health = Health(self._server)
         self._login = LoginProbe(self._server)
         self._login_task: asyncio.Task[None] | None = None
+        """Started and cancelled together with `_monitor_task`."""
         self._examiner = Examiner(self._server, identity.id)
         self._role: PrimaryMonitor | StandbyMonitor | None = None
+        """None before the server has a role, and while a candidate catches up. `_monitor` fences a
+        writable server unless this is a PrimaryMonitor, so it is one from before the server accepts
+        writes until after its demotion."""
         self._resumed: StandbyMonitor | None = None
+        """The monitor that `resume` created for a standby. At first it reports no status, so that
+        the previous agent's stays in effect."""
         self._role_task: asyncio.Task[None] | None = None
+        """Runs `_role`. None without one, and while a primary is being opened or demoted."""
         self._monitor_task: asyncio.Task[None] | None = None
+        """Repeats `_monitor`, from the first passed check or the first role until `_stop_tasks`."""
         self._state: ServerState | None = None
+        """What `_monitor` read last. None if the server did not answer, or is not monitored."""
         self._fallback_status: Replication | None = Replication(state=ReplicationState.STARTING)
+        """Reported while there is no `_state`. None between taking over a running server and the
+        first attempt to read it, so that the previous agent's status stays in effect."""
         self._progress: int | None = None
+        """The position that `_monitor` read last, which is kept while the server is down. Before
+        that it is None, or 0 for data that no agent has run yet."""
         self._granted_term = 0
+        """The term of the last attempt at promotion. Only a term's first attempt begins by clearing
+        the problem, so that a refusal stays reported during the retries."""
         self._volumes = Volumes(self._server.directories, clock)
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
-        """The server restarts on existing data, which may be behind the rest of the group."""
+        """This agent found a stopped server whose data an agent has run before. They may be behind
+        the group, so the member reports a problem until they are compared. A grant clears it."""
         if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
             self._progress = 0  # See `LineageTracker.why_not_create`.
         if self._lock.server_runs():

@@ -59,7 +59,8 @@ class MysqlControl(ReplicationControl):
     replica_word = "replica"
     required: ClassVar[Variables] = {}
     _old_uuid: tuple[int, str] = (0, "")
-    """The last term that needed a new server UUID, and the UUID before."""
+    """The last term that needed a new server UUID, and the UUID to replace. The server makes one
+    only when it starts, so this tells the next attempt in that term whether it has."""
 
     async def read(self, endpoint: str = "") -> ServerState:
         # gtid_executed comes after the sets from which transactions move into it.

@@ -116,16 +116,30 @@ class PostgresDriver(DatabaseDriver):
         self._examiner = Examiner(server, self._programs)
         self._runner = StartRunner(RULES)
         self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
+        """The monitor of the server's current or last role; None before the first. `prepare` stops
+        it but keeps it, because a primary that restarts within its term continues with its
+        lists."""
         self._problem = ""
-        """Why the server could not be prepared or promoted."""
+        """Why the server could not be prepared or promoted, or which data it is waiting for. Empty
+        after a `prepare` that succeeds."""
         self._refusal = ""
-        """Why the last promotion was refused. It holds until the next comparison."""
+        """Why the last promotion was refused, or empty. The next start as a standby passes it to
+        the monitor, so that the restart does not make the member eligible before it is compared
+        again."""
         self._must_compare = False
+        """The server was started without a term, on the data of a standby or a crashed primary. The
+        member then reports `LineageTracker.unchecked`. An attempt at promotion clears it."""
         self._reload_due = False
-        """The server was taken over and not checked yet. Monitors need a login to reload it."""
+        """Set by `resume`, until the first check. If that cannot log in, the server is reloaded by
+        a signal: it may need new certificates or login rules, and monitors reload only through
+        SQL."""
         self._resuming: asyncio.Task[None] | None = None
+        """Takes over a running primary, and retries until that succeeds. A start or a role change
+        cancels it."""
         self._unadopted: ControlFile | None = None
-        """Data that no agent has run yet, until the group is known to have a database."""
+        """The control file of data that no agent has run yet, until the group is known to have a
+        database. Its position is reported as progress, which keeps empty members from creating
+        one."""
         with suppress(StorageError, OSError):  # `prepare` reports it.
             self._unadopted = None if server.is_managed else server.control()
 

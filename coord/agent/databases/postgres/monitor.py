@@ -51,10 +51,14 @@ class Monitor:
 
     def __init__(self) -> None:
         self.problem = ""
+        """Why this member cannot be primary, or empty; part of the driver's `problem`."""
         self.progress: int | None = None
+        """The WAL position on the server's disk, as last read. `stop` keeps it."""
         self.replication: Replication | None = None
+        """The status to report; None: unknown."""
         self._tasks: list[asyncio.Task[None]] = []
         self._sessions: list[SqlSession] = []
+        """Those that `stop` closes. They connect again if the monitor is started again."""
 
     def stop(self) -> None:
         for task in self._tasks:

@@ -8,7 +8,7 @@ class LeavingStandby:
     needs_standby: bool = False
     """Commits wait for the last standby even while it is down."""
     member: str = ""
-    """Set by the agent. Empty: no standby is leaving."""
+    """The standby that a rolling restart has withdrawn, or empty. The agent announces it."""
     released: str = ""
     """Set to `member` by the primary, once it has done all that it can to commit without it."""
 

@@ -18,6 +18,8 @@ class ReplayLag:
 
     def __init__(self) -> None:
         self._pending: deque[tuple[int, NodeMs]] = deque()
+        """Positions that are not applied yet, each with the time since which it is known to exist.
+        The positions ascend, and there are at most SAMPLES_MAX."""
         self._first = True
 
     def measure(self, now: NodeMs, applied: int, target: int, *, estimate_ms: int = 0) -> int:

@@ -21,6 +21,7 @@ class StallTimer:
 
     def __init__(self) -> None:
         self._since_ms: dict[Hashable, NodeMs] = {}
+        """For each wait in the last sample: since when it has been in every sample."""
 
     def update(self, now: NodeMs, waits: Iterable[Hashable]) -> bool:
         """`waits` has a value for each present wait, which changes whenever that makes progress.

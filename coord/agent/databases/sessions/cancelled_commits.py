@@ -41,10 +41,19 @@ class CancelledCommits(ABC):
     def __init__(self, lineage: LineageTracker) -> None:
         self._lineage = lineage
         self._last: Sample | None = None
+        """The previous sample. None at first and after a failed one, so that commits which ended
+        with a restart of the server do not count as cancelled."""
         self._unchanged = 0
+        """How many samples in a row have shown no new confirmation. It stays at 1 while no commit
+        waits, so that an idle server does not reach HOLD_SAMPLES."""
         self._unrecorded = False
+        """A cancellation was seen, and the position that includes its commit is still to be
+        read."""
         self._logged = False
+        """A cancellation has been logged since the last confirmation."""
         self._held: dict[int, ClientSocket | None] = {}
+        """The sessions whose answers are to be held back. None: the socket was not found, and is
+        not looked for again during this wait."""
 
     @abstractmethod
     async def _sample(self) -> Sample: ...

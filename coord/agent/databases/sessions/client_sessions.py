@@ -78,17 +78,28 @@ class Session:
 class _Client:
     socket: ClientSocket
     new_until_ms: int
+    """Until when the session counts as new: NEW_MS after it was found, or last seen logging in."""
     holding: bool = False
+    """The kernel holds back the server's answers (`ClientSocket.hold_answers`)."""
     blocked: bool = False
+    """The kernel drops the client's packets. Set only after a slow round; see SLOW_ROUND_MS."""
     blocked_at: int = 0
     """The bytes that had been received when its input was last blocked."""
     traffic: Traffic | None = None
-    """From before the sessions were last read."""
+    """The counters just before the sessions were last read. The state that was read counts only if
+    they are still the same afterwards."""
     idle_at: Traffic | None = None
+    """The counters in the previous round, if that found the session idle. It is closed when a
+    second round finds it idle with the same counters."""
     held_answers: int = 0
+    """How many answers were held and then sent. A late one counts as LATE_ANSWER_WEIGHT."""
     answered_ms: int = 0
+    """When the last held answer was sent; 0 before the first."""
     was_in_transaction: bool = False
+    """It was held inside a transaction, so its next idle moment does not follow a pool's check."""
     long_transaction: str | None = None
+    """The transaction in which it reached MAX_HELD_ANSWERS, and which is no longer held. Set at
+    most once, so that a client with only long transactions is closed too."""
 
     def block_next_request(self, traffic: Traffic) -> None:
         """Only once for each answer, because a long one needs the client's acknowledgements."""

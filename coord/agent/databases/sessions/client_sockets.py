@@ -30,8 +30,10 @@ class Traffic:
 
     received: int
     unread: int
+    """Bytes that the kernel has received and the server has not read."""
     written: int
     unsent: int = field(compare=False)
+    """Bytes that the server has written and the kernel has not sent."""
     packets_received: int = field(compare=False)
     silent_ms: int = field(compare=False)
     """Since the client last sent data."""

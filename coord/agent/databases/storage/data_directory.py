@@ -181,6 +181,8 @@ class DataDirectoryLock:
         self._data = data
         self._pid_file = data / pid_file
         self._locks: list[int] = []
+        """The locked descriptors of the directory, the lock file, or both. Empty until all of them
+        are locked, and never closed afterwards."""
 
     def acquire(self) -> None:
         """Locks a directory in which no server runs. Raises StorageError if one does, or if another

@@ -46,10 +46,17 @@ class Volumes:
         self._directories = directories
         self._now = clock.node_ms
         self._found: list[Path] = []
+        """One directory on each volume, from the last search that succeeded."""
         self._problem = ""
+        """Why the last test found a volume unwritable; empty if it did not."""
         self.warnings: list[StatusWarning] = []
+        """At most one, for a volume with little space. The test's thread replaces the list and
+        never changes it, so readers need no lock."""
         self._thread: threading.Thread | None = None
+        """The last test that `problem` started. It starts no other while this one hangs on a
+        disk."""
         self._test_at_ms = self._search_at_ms = NodeMs(0)
+        """When the next test is due, and the next search for volumes."""
 
     @property
     def problem(self) -> str:

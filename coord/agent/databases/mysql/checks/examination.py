@@ -68,7 +68,9 @@ class Examiner:
         self._next = Configuration(server.settings, member)
         """What the next start would use."""
         self._files: list[tuple[Path, bytes]] | None = None
+        """The contents of `config_file` and its includes when they were last parsed."""
         self._file_error = False
+        """That parse failed, so `_next` is outdated. Each run then parses them again."""
         self._logins = LoginReader(server)
 
     async def run(self) -> Examination:

@@ -24,6 +24,8 @@ AFTER_TLS_FAILURE_S: Final = 30.0
 class LoginProbe:
     def __init__(self, server: Server) -> None:
         self.warning: StatusWarning | None = None
+        """Set when the server rejects a login or TLS fails, until a login succeeds or `run` ends. A
+        server that does not answer leaves it as it is."""
         self._server = server
 
     async def run(self) -> NoReturn:

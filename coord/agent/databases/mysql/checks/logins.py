@@ -62,6 +62,8 @@ class LoginReader:
         self._server = server
         self._hosts = Hosts()
         self._open: list[Account] = []
+        """The accounts that could log in over TCP without a secret at the last `read`. While there
+        are any, the server accepts no PROXY headers from `routers`."""
 
     def warnings(self) -> tuple[StatusWarning, ...]:
         return (SUSPENDED,) if self._open and self._server.settings.routers else ()

@@ -103,11 +103,13 @@ class Configuration:
         self._data = settings.data
         self._mysql = isinstance(settings, Mysql)
         self.explicit = parse(settings.options)
+        """The `options` of agent.toml."""
         self.set_file_options(settings.file_options)
 
     def set_file_options(self, options: tuple[str, ...]) -> None:
         self.from_file = parse(options)
         self.given = self.from_file | self.explicit
+        """All that the user has configured, in `config_file` or agent.toml."""
 
     def _defaults(self) -> Options:
         server_id = int(hashlib.sha256(self._member.encode()).hexdigest()[:7], 16) + 1

@@ -76,11 +76,13 @@ class Record:
     """What the last primary that this member has seen was running."""
 
     enabled: dict[Name, bool] = field(default_factory=dict)
+    """Whether each event is enabled. Those with the status of a replicated event are left out."""
     scheduler: bool | None = None
+    """Whether its scheduler ran; None: unknown."""
     own: bool = True
-    """It was read from this member's server."""
+    """It was read from this member's server, and no other primary has been seen since."""
     position: binlog.Position | None = None
-    """None: the beginning of the log."""
+    """The record is complete up to here in this member's binary log. None: the log's beginning."""
 
     def encode(self) -> str:
         events = [[*name, enabled] for name, enabled in sorted(self.enabled.items())]
@@ -105,13 +107,20 @@ class Events:
         self._clock = clock
         self._query = events_query(control.server.settings)
         self._record: Record | None = None
+        """The newest record; None until `_load`."""
         self._saved: Record | None = None
+        """The record on disk. It differs from `_record` at most in an earlier position, which only
+        makes a promotion read more of the log."""
         self._watching = asyncio.Lock()
+        """Keeps a standby from saving a position of the binary log while that log is replaced."""
         self._complete_at: dict[int, int] = {}
-        """By the primary's term: from when on its statuses can be trusted."""
+        """The primary's term -> from when its statuses can be trusted; see START_MS. It has at most
+        one entry, and none after the primary failed to answer or was read-only."""
         self._received: int | None = None
+        """The highest progress that this server was seen with as a replica."""
         self._received_ms: int | None = None
-        """The wall time at which this server last received a transaction, or a little later."""
+        """The wall time at which `_received` last grew. The last primary may have run an event that
+        was due by then, so a promotion does not enable one whose last run was."""
 
     def observe(self, own: ServerState) -> None:
         """Call with every reading of the local server."""

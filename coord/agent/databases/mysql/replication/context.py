@@ -34,7 +34,8 @@ class Source(NamedTuple):
     is_nearby: bool = False
     """`synchronous_regions` keeps this member from confirming its commits."""
     synchronous: str = ""
-    """Its setting, as it has reported it. Empty if this member is listed, or never confirms."""
+    """The value of `synchronous` that the primary reports. Read only for a standby that would
+    confirm commits and is not listed as promotable yet; otherwise empty."""
 
 
 class Context:
@@ -67,7 +68,9 @@ class Context:
         self.peer_states: dict[str, ServerState] = {}
         """The last state read from each peer for the lineage tracker, by address."""
         self.problem = ""
-        """Why this copy must not be promoted."""
+        """Why this copy must not be promoted, or empty; part of the driver's `problem`. The start,
+        the standby's monitor and the promotion all set it, and it outlasts a restart of the
+        server."""
 
     def forget_server(self) -> None:
         """Call before each start of the server, whose data may have been replaced."""

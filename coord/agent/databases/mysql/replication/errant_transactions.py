@@ -60,10 +60,14 @@ class ErrantTransactions:
         self._events = events
         self._parse = History.mysql if isinstance(self._server.settings, Mysql) else History.mariadb
         self.harmless = History()
-        """Errant transactions without data that the server still lists."""
+        """Errant transactions that changed no data, and that comparisons therefore leave out. It
+        only grows, and is always empty on MariaDB, whose server forgets them instead."""
         self._unresolved = History()
+        """The last errant transactions that `examine` could not resolve. The log is not read again
+        for the same ones."""
         self._clean: Position | None = None
-        """No unexamined errant transaction precedes it."""
+        """A position in the binary log that no unexamined errant transaction precedes, so a search
+        can begin there. None if none is known, as after the log was replaced."""
 
     def without(self, history: History, shared: History | None = None) -> History:
         """Remove the harmless transactions, except those that have become part of `shared`."""

@@ -59,16 +59,27 @@ class PrimaryMonitor:
         self._synchronous_mode = context.settings.synchronous_mode
         self._role_context = role_context
         self._promotable: Promotable | None = None
+        """Decides which standbys to list. None until this monitor has recorded the server as the
+        primary, in `open` or, after a change of agent, in `_resume`."""
         self._acks: ack_count.AckCount | None = None
+        """Set with `_promotable`, but only on MySQL with `synchronous_count`. None: one is
+        enough."""
         self._recorded: tuple[str, ...] | None = None
-        """The standbys in the coordinator's record. None: the last write has no known outcome."""
+        """The standbys in the coordinator's record. None while that is unknown: at first, and from
+        the start of a change until it succeeds. With `on`, commits wait unless the list is known to
+        be empty."""
         self._peers: dict[str, str] = {}
+        """The other members' addresses, renewed after each cycle while the nodes answer."""
         self._probes: dict[str, asyncio.Task[ServerState | None]] = {}
+        """Reads of standbys whose results are not used yet. There is at most one for each member,
+        and a slow one continues into the next cycle."""
         self._stalls = StallTimer()
         self._lost_acks = LostAcks(context.address)
         self._confirmed = History()
-        """What is known to be committed, or to be on a promotable standby."""
+        """What is known to be committed, or to be on a promotable standby. It only grows, and each
+        cycle records it as what a successor must have."""
         self._confirming: asyncio.Task[str] | None = None
+        """The latest `_confirm`. At most one runs at a time."""
 
     def replication(self) -> Replication:
         closed = self._server.marked(Flag.CLOSED)

@@ -48,37 +48,65 @@ class StandbyMonitor:
 
     def __init__(self, context: Context, reclone: Callable[[PromotionDecision], None]) -> None:
         self.following = asyncio.Event()
+        """Set once it replicates from the primary and, if it can be listed as promotable, is. The
+        driver clears it whenever it applies the standby's role, and `on_standby` waits for it."""
         self.credentials_changed = False
+        """Replication must be configured again, because a reload has changed the login or the
+        source has rejected it. `_started` clears it."""
         self._context = context
         self._control = context.control
         self._reclone = reclone
         self._source: Source | None = None
+        """The primary as it was last read. It stays set when that primary is lost, so `_lag` tells
+        whether there still is one."""
         self._term = 0
-        """The term in which replication was last started."""
+        """The primary's term for which this monitor has started or accepted replication. 0 before
+        that, and after it has stopped receiving on purpose, so that this is not reported as an
+        operator's stop."""
         self._successor_term: int | None = None
-        """The last term for whose promotion it has stopped receiving from the former primary."""
+        """The new owner's term, once `_leave_former_primary` has stopped receiving because of
+        it."""
         self._listed = False
+        """The list of promotable members, as last seen, has this one, or is empty and so admits
+        all."""
         self._strict_term = 0
-        """The term whose primary was last seen to be strict. Without nodes, nothing tells."""
+        """The term whose primary was last seen to be strict, or 0. It is remembered for an outage
+        of the nodes, which are the only source of the primary's setting."""
         self._lag: int | None = None
+        """How many transactions it was behind the primary at the last comparison. None while there
+        is no primary to compare with."""
         self._source_progress = 0
-        """The primary's position when `_lag` was computed."""
+        """The primary's position in that comparison. It means nothing while `_lag` is None."""
         self._replay_lag = ReplayLag()
         self._lag_ms: int | None = None
+        """How long it has been behind, from the last `measure_lag`; None: unknown."""
         self._blocked = False
+        """At the last `check_locks`, it was behind and an applier waited for a lock."""
         self._joining_until = NodeMs(0)
+        """Cycles are short until this time, or until `following` is set; see JOIN_MS."""
         self._retry_at = NodeMs(0)
+        """Failed replication is not retried before this time."""
         self._login_at = NodeMs(0)
+        """After the source has rejected the login, passwords are not tried again before this
+        time."""
         self._retried = False
-        """Replication has been restarted since it last worked."""
+        """`_retry` has run since replication last worked. Restarted threads may run briefly and
+        fail again, so running counts as working only from `_retry_at` on, or without lag."""
         self._recovered = False
+        """`_read` has dealt with the relay log that the server started with. Cleared when MariaDB
+        has forgotten errant transactions, so that the applier is started again."""
         self._relay_log_error = ""
+        """Why the relay log could not be applied, or empty. It may hold acknowledged commits, so
+        this rules out a promotion until replication is set up again."""
         self._wait_reason = ""
-        """Why replication has not been started."""
+        """Why replication has not been started, or empty. Shown only while it is disconnected."""
         self._answered_ms: NodeMs | None = None
-        """When a node last answered."""
+        """When `_cycle` last read the group's record. `_check_last_primary` acts only if it has not
+        done so within UNANSWERED_MS."""
         self._changing = asyncio.Lock()
-        """Held while replication is started or stopped, from the read that the change rests on."""
+        """Held while replication is started or stopped, and during the read that decides so.
+        `_cycle` and `_check_last_primary` run concurrently, and could otherwise undo each other's
+        change."""
 
     async def run(self) -> None:
         self._joining_until = self._context.now() + scaled(JOIN_MS)

@@ -64,6 +64,8 @@ class MysqlSessions(ClientSessions):
         super().__init__(clock)
         self._server = server
         self._instrumented: bool | None = None
+        """Whether the performance schema shows the sessions' transactions. None before the first
+        read."""
 
     async def _query(self, *queries: str) -> list[list[Row]]:
         return await self._server.query_each(*queries, timeout_s=READ_TIMEOUT_S)

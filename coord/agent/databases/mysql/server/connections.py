@@ -56,7 +56,11 @@ class Connections:
         self._settings = settings
         self.passwords = Passwords(settings.password, settings.other_password)
         self._idle: dict[tuple[str, float | None], Any] = {}
+        """The open connections of `poll`, by endpoint and timeout. A thread takes one out while it
+        uses it, so no two share one."""
         self._slots: dict[str, threading.Semaphore] = {}
+        """By endpoint: limits the threads that wait for it, including those of cancelled
+        queries."""
         self._tls: ssl.SSLContext | None = None
         if settings.tls:
             self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -42,9 +42,12 @@ class ReplicationControl(ABC):
     def __init__(self, server: Server, clock: Clock) -> None:
         self.server = server
         self.wait_variable = f"rpl_semi_sync_{self.source_word}_enabled"
+        """Makes this server's commits wait for a standby."""
         self.ack_variable = f"rpl_semi_sync_{self.replica_word}_enabled"
+        """Makes this server acknowledge its source's commits."""
         self._clock = clock
         self._executing = asyncio.Lock()
+        """Held until the query of an `execute` has ended, even if its caller was cancelled."""
 
     @abstractmethod
     def commits_block_clone(self, own: ServerState, session: Row) -> bool:

@@ -19,6 +19,7 @@ class Health:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._rejected = False
+        """The last check that failed got an error from the server, as opposed to no answer."""
 
     async def check(self) -> str:
         """See `DatabaseDriver.check`."""

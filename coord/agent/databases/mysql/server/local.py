@@ -43,7 +43,8 @@ class Server:
         self.endpoint = f"{settings.host}:{settings.port}"
         self.directory = DataDirectory(settings, MYSQL)
         self.acknowledged = 0
-        """Changes when a call of `acknowledge` begins or ends."""
+        """Grows when `acknowledge` begins and when it succeeds, so that the commits which it
+        releases are not taken for cancelled ones."""
         self._rng = rng
         self._configuration = Configuration(settings, member)
         self._connections = Connections(settings)

@@ -80,7 +80,8 @@ class Provisioner(ABC):
         self._directory = directory
         self._processes = processes
         self._unlisted = False
-        """The replaced data had that flag. A failed clone may have deleted them."""
+        """The data to replace had `Flag.UNLISTED`, which the clone must get too. It is remembered
+        until a clone is installed, because a failed one may have deleted those data."""
         connections = Connections(settings)
         self._query, self._password = connections.query, connections.passwords.of
 

@@ -37,7 +37,10 @@ class Applied:
     user: str
     password: str
     tls: str
+    """The TLS settings as one text, only for comparison."""
     accounts_secured: bool = True
+    """False for a server that an earlier release started, until `apply` has updated its
+    accounts."""
 
 
 class Reloader:
@@ -48,8 +51,10 @@ class Reloader:
         self._configuration = configuration
         self._connections = Connections(settings)
         self._applied: Applied | None = None
+        """Caches the file APPLIED, from which the next agent learns the server's settings."""
         self.done = False
-        """The server has every setting that it can get without a restart."""
+        """The server has every setting that it can get without a restart. Set by a start or by
+        `apply`, and never cleared: changed settings come with a new agent."""
 
     def _wanted(self) -> Applied:
         settings = self._settings

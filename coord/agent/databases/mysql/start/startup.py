@@ -31,16 +31,25 @@ class Startup:
         self._context = context
         self._server = context.server
         self._requested: PromotionDecision | None = None
-        """Not stored: after a failure or a crash the copy is compared with the primary again."""
+        """The standby's decision to be cloned, which only the next attempt uses. After a failure or
+        a crash, the copy is compared with the primary again."""
         self._runner = StartRunner(RULES)
         self._group_state = UNKNOWN
+        """The group's record. UNKNOWN until the current attempt has read it."""
         self._source = ""
+        """The address to clone from. Valid once `Fact.SOURCE` is true in the current attempt."""
         self._clone_reason = ""
+        """Why a clone is needed, as last reported. It is stored with the data that are set
+        aside."""
         self._staged = ""
-        """The name of the database that has been staged."""
+        """The name of the database that `Step.CREATE` has staged; empty until that has
+        succeeded."""
         self._failure = ""
+        """Why the last clone, or the query of its source, failed. A successful clone clears it."""
         self._backoff_ms = FIRST_BACKOFF_MS
+        """The pause after the next failed clone. A failure doubles it, and a success resets it."""
         self._retry_at = NodeMs(0)
+        """Before this time no clone begins, and no server is stopped for one."""
 
     def request_clone(self, decision: PromotionDecision) -> None:
         context = self._context

@@ -22,10 +22,15 @@ class AckCount:
         self._count = count
         self._address = address
         self._current_ms = dict.fromkeys(listed, now)
-        """When each standby last had all that the primary had a cycle before."""
+        """The standbys that keep up, and when each last had all of `_earlier`. One is dropped
+        STALL_MS after that."""
         self._earlier = History()
+        """What the primary had at the previous `update`. Under load, no standby has its newest
+        commit."""
         self._acknowledged: int | None = None
+        """The primary's count of acknowledged commits at the previous `update`."""
         self._advanced_ms = now
+        """When that count last changed, or no commit waited."""
 
     @property
     def value(self) -> int:

@@ -37,10 +37,15 @@ class Promotable:
         self._synchronous_mode = synchronous_mode
         self._address = address
         self._seen_ms = dict.fromkeys(listed, now)
+        """Exactly the listed standbys, and when each last qualified. `strict` ignores the times."""
         self._acknowledged: int | None = None
+        """The primary's count of acknowledged commits at the previous `update`."""
         self._advanced_ms = now
-        """The primary's counter, and when its commits last were not stuck."""
+        """When that count last changed, no commit waited, or `ack_count` could still be lowered.
+        With `on`, the list is emptied STALL_MS later."""
         self._earlier = History()
+        """What the primary had at the previous `update`. A standby that has it counts as caught
+        up."""
 
     @property
     def listed(self) -> tuple[str, ...]:

@@ -32,11 +32,14 @@ REFUSED_RETRY_MS: Final = 3_600_000
 @dataclass(slots=True)
 class Failure:
     first: Statistics
-    """From when the file first failed."""
+    """The archiver's statistics when the file first failed. If it has archived others since, the
+    archive works and refuses this one."""
     failed: int
     """The archiver's count of failures when the file was last queued."""
     attempts: int = 0
+    """How often the file was taken out of the queue. Each time doubles the delay, up to a limit."""
     due_ms: NodeMs | None = None
+    """When to queue it again. None until it is first taken out."""
 
 
 class Backlog:
@@ -47,7 +50,10 @@ class Backlog:
         self._store = store
         self._always = always
         self._failures: dict[str, Failure] = {}
+        """The held files that the archiver has failed on. `hold` drops those that are no longer
+        held."""
         self._missing: set[str] = set()
+        """Files that, at the last `hold`, were neither known to be archived nor in pg_wal."""
 
     def hold(self, primary: Primary) -> None:
         """Notes what has been archived, and keeps the server from removing the rest."""

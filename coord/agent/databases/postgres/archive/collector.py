@@ -36,10 +36,13 @@ class Collector:
         self._store = store
         self._write = write
         self._sessions: dict[str, SqlSession] = {}
+        """By address, including this member's. The set stays as it is while no node answers."""
         self._all_answered = False
+        """All members have answered in one call of `ask`. Never cleared."""
         self._started_ms = context.clock.node_ms()
         self._fetching = ("", 0)
-        """The file and how much of it is here. A large one takes several calls."""
+        """The file that is partly fetched, or "", and its bytes so far. The job's timeout may
+        cancel a large transfer, which the next call then continues."""
 
     @property
     def finished_waiting(self) -> bool:

@@ -53,18 +53,30 @@ class ArchiveMonitor(Monitor):
         self._thread = ThreadPoolExecutor(1, "wal-archive")
         self._session = SqlSession(context.server)
         self._remote = SqlSession(context.server)
+        """On a standby: the session with the server that it follows."""
         self._sessions = [self._session, self._remote]
         self._mode: str | None = None
-        """The running server's archive_mode; empty if it is not known yet."""
+        """The running server's archive_mode, which only a restart changes. None until `_open`."""
         self._store: Store | None = None
+        """Set together with `_mode`, and dropped by `stop`, because the data may then be
+        replaced."""
         self._backlog: Backlog | None = None
         self._collector: Collector | None = None
+        """This and `_backlog` exist only on a primary that archives, from its first cycle to
+        `stop`."""
         self._primary: reading.Primary | None = None
+        """The last reading of the primary, which may be this server. It is kept when the primary
+        stops answering, so that a standby retains the WAL that was not archived by then."""
         self._warnings: dict[str, list[StatusWarning]] = {}
+        """By topic. Each check replaces only the warnings of its own."""
         self._archived: int | None = None
+        """The archiver's count of archived files at the last check in this run of the server."""
         self._advanced_ms = NodeMs(0)
+        """When that count last changed, or no file was waiting."""
         self._woken_ms = NodeMs(0)
+        """When the archiver was last signalled."""
         self._kept_ms: NodeMs | None = None
+        """Since when this member has had copies of unarchived WAL; None while it has none."""
 
     @property
     def warnings(self) -> tuple[StatusWarning, ...]:

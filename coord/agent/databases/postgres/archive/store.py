@@ -89,6 +89,7 @@ class Store:
         self.wal = settings.data / "pg_wal"
         self.path = stores_of(settings.data) / identifier
         self._saved = ""
+        """The record's text as last read or written, so that `save` writes only changes."""
         with suppress(FileNotFoundError):
             self._saved = (self.path / RECORD).read_text(errors="replace")
         self.record = Record.decode(self._saved)

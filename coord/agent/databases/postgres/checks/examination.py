@@ -104,7 +104,8 @@ class Examiner:
         self._logins = LoginReader(self._session)
         self._unlogged = UnloggedTables(server.data)
         self._used: set[str] = set()
-        """A slot still counts while its consumer reconnects."""
+        """The existing slots that were ever seen in use, so that one still counts while its
+        consumer reconnects."""
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""

@@ -71,7 +71,10 @@ class LoginReader:
         self._session = session
         self._hosts = Hosts()
         self._loaded: list[Rule] | None = None
+        """The rules that the server is taken to use: those in the file at the first `read`, or at
+        the first one after a reload if the file was valid."""
         self._loaded_at: object = None
+        """pg_conf_load_time() at the last `read`. A change shows a reload."""
 
     async def read(self) -> LoginRules:
         """Raises Unavailable."""

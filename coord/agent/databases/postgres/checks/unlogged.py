@@ -16,7 +16,8 @@ class UnloggedTables:
     def __init__(self, data: Path) -> None:
         self._data = data
         self._forks: dict[tuple[Path, int], list[str]] = {}
-        """By directory and its time of modification. A database may have very many files."""
+        """The names of the init forks, by directory and its time of modification. An unchanged
+        directory is not listed again, because it may have very many files."""
 
     def databases(self) -> set[str]:
         """The OIDs of the databases that have such a table. Blocks."""

@@ -53,7 +53,9 @@ class Cloner:
         self._rewinder = Rewinder(server, self.directory, self._tools)
         self._restorer = Restorer(server.settings, self.directory, self._tools, processes)
         self._created: ControlFile | None = None
+        """The result of the last `create`. It counts only while that database is still staged."""
         self._failures = 0
+        """The clones and rewinds that have begun since the last one succeeded."""
 
     async def recover(self) -> None:
         """Finishes or undoes an interrupted operation, leaving a consistent database or none."""

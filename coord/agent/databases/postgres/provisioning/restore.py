@@ -153,6 +153,7 @@ class _Output:
         self.cause = ""
         """The first fatal message."""
         self._offset = 0
+        """How many bytes have been forwarded. It is always at the start of a line."""
 
     def forward(self) -> None:
         with suppress(FileNotFoundError), self.file.open("rb") as stream:

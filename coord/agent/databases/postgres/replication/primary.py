@@ -12,8 +12,7 @@ from coord.agent.databases.lineage.group_record import GroupState, nearby
 from coord.agent.databases.postgres.archive.foreign import foreign_timeline
 from coord.agent.databases.postgres.config.binaries import data_version
 from coord.agent.databases.postgres.monitor import Context, Monitor
-from coord.agent.databases.postgres.replication import external
-from coord.agent.databases.postgres.replication import slots, verify
+from coord.agent.databases.postgres.replication import external, slots, verify
 from coord.agent.databases.postgres.replication.commit_waits import (
     PostgresCancellations,
     read_waits,
@@ -83,20 +82,32 @@ class PrimaryMonitor(Monitor):
         count = context.server.settings.synchronous_count
         self._choice = SyncChoice(count) if count else None
         self._sync = SyncStandbys(context.identity.id, self._synchronous_mode, self._choice)
+        """The promotable standbys, and those that commits wait for. With `synchronous_quorum`,
+        `claim` replaces it by a QuorumStandbys if the nodes can record lineage."""
         self._session = SqlSession(context.server)
         self._sessions.append(self._session)
         self._settings = verify.SettingsReader(context.server, self._session)
         self._delays = StandbyDelays(self._session)
         self._accepts_writes = False
+        """Set by the first `start`, and never cleared. Before that, settings are applied without
+        pausing commits, and without noting which standbys the old settings left out."""
         self._stalls = StallTimer()
         self._stalled = False
+        """At the last cycle, a commit had waited too long for a standby, according to `_stalls`."""
         self._fast_until_ms = NodeMs(0)
+        """FAST_MS after the last `start`."""
         self._members: list[str] = []
+        """The other members, as the nodes last listed them. Empty until they first have."""
         self._nearby: set[str] = set()
         """Those that `synchronous_regions` keeps from confirming commits."""
         self._warnings: dict[Code, str] = {}
+        """The last text for each code; empty if that warning does not apply."""
         self._roles_due = True
+        """The agents' database roles have not been updated by this monitor yet. Once is enough,
+        because changed settings come with a new agent."""
         self._cancellations: asyncio.Task[None] | None = None
+        """The task that looks for cancelled commits; None with `off`. It is cancelled before a
+        shutdown, whose ended commits it would mistake for those."""
 
     @property
     def failover_quorum(self) -> int:

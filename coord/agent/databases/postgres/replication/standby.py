@@ -59,6 +59,7 @@ class Upstream:
 
     state: ServerState
     synchronous: bool
+    """Its commits wait for this standby, alone or as part of a quorum."""
     at_ms: NodeMs
 
 
@@ -69,34 +70,57 @@ class StandbyMonitor(Monitor):
         """`releasable`: given the replayed position, where the WAL to retain begins."""
         super().__init__()
         self.candidate = False
-        """The member holds a term, so the promotion sets `problem`, not this monitor."""
+        """Set by the driver when the member holds a term. This monitor then stops comparing the
+        server with the group, and leaves that to the promotion. It can be set during any await."""
         self.stalled = False
         """It has replayed what it has, and needs more WAL before it accepts connections."""
         self.session = SqlSession(context.server)
         self._remote = SqlSession(context.server)
+        """The session of `_check_group` with the primary."""
         self._last_primary = SqlSession(context.server)
+        """The same for `_check_last_primary`, which runs concurrently and may use another
+        address."""
         self._sessions = [self.session, self._remote, self._last_primary]
         self._answered_ms: NodeMs | None = None
-        """When a node last named the primary."""
+        """When a node last said who is primary, if anyone. `_check_last_primary` acts only if none
+        has within UNANSWERED_MS."""
         self._context = context
         self._server = context.server
         self._releasable = releasable
         self._address: str | None = None
-        """The server to stream from. Empty: none. None: as the previous agent left it."""
+        """The server to stream from. Empty: none, as for data that must be rewound first. None: the
+        settings are still those of the previous agent."""
         self._upstream: Upstream | None = None
+        """The result of the last query of the primary; None if there was no open one. The status
+        uses it for RECENT_MS."""
         self._mismatch = ""
+        """How the server's settings differ from the agent's. Empty unless `_mismatches` is over
+        1."""
         self._mismatches = 0
+        """How many checks in a row have found a difference."""
         self._catch_up_problem = ""
-        """Why it cannot catch up, where only the operator can decide what to do."""
+        """Why it cannot catch up, if only an operator can decide what to do. Each comparison with
+        the primary sets or clears it."""
         self._idle_at_lsn: int | None = None
+        """The end of its WAL at the last comparison, if replay waited there without streaming."""
         self._applied: int | None = None
+        """The replayed position at the last check. None until the server first answers as a
+        standby."""
         self._advanced_ms: NodeMs | None = None
+        """When replay last advanced without streaming, from local or archived WAL. None while it
+        streams, or has nothing more to read."""
         self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
         self._recovered_ms = context.clock.node_ms()
+        """Before the server first answers: when it last made progress or was not in replay. It is
+        `stalled` STALLED_MS later."""
         self._promotion_problem = ""
+        """Why it could not be promoted, as found while there is no open primary; otherwise empty.
+        It becomes `problem` only if the record lists this member as promotable, or has no list."""
         self._is_nearby = False
+        """`synchronous_regions` keeps it from confirming the commits of the last owner that it
+        saw."""
 
     def start(self) -> None:
         self._repeat("check the standby's role", self._check_role)

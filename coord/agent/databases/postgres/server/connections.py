@@ -42,6 +42,7 @@ class Connector:
         self._settings = settings
         self.local = f"{settings.host}:{settings.port}"
         self._offers_tls: dict[str, bool] = {}
+        """By address; see `offers_tls`."""
         self._passwords = {
             settings.replication_role: Passwords(
                 settings.replication_password, settings.other_replication_password

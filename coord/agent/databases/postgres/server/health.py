@@ -38,12 +38,18 @@ class HealthCheck:
         self.recovering = False
         """The server is recovering from the crash of one of its processes."""
         self.warning: StatusWarning | None = None
+        """The server runs but refuses the agent, which a restart would not cure. A login clears
+        it."""
         self.problem = ""
         """It has started but fails every login, so the role moves before the start timeout."""
         self._server = server
         self._clock = clock
         self._refusing_since_ms: NodeMs | None = None
+        """When a server that was never ready first refused a login, or `problem` was last
+        renewed."""
         self._was_ready = was_ready
+        """A check has passed since the server's start, or the server was taken over. From then on,
+        a refused login is only a warning."""
         self._recovery = RecoveryProgress(server.data)
 
     async def run(self) -> str:
@@ -92,6 +98,7 @@ class RecoveryProgress:
         """How many samples have shown progress."""
         self._data = data
         self._last: dict[int, tuple[bytes, int, int]] = {}
+        """The result of `_sample` at the last call of `advanced`."""
 
     @property
     def in_replay(self) -> bool:

@@ -116,6 +116,8 @@ class Server:
         self._upstream_login = (False, "")
         """Whether the followed server offered TLS, and its password, at the last `follow`."""
         self._connection: psycopg.AsyncConnection[Any] | None = None
+        """The connection of `query`. It is dropped after an error or a cancellation, and the next
+        query opens another."""
         self._connection_lock = asyncio.Lock()
 
     def directories(self) -> list[Path]:

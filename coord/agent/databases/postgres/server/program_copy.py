@@ -88,10 +88,13 @@ class ProgramCopy:
         self._root = root.parent.resolve() / root.name
         self._clock = SystemClock()
         self._lock = threading.Lock()
-        """The thread of a cancelled call goes on."""
+        """Held while the copy is changed. The thread of a cancelled call continues, and could
+        otherwise overlap with the next call."""
         self._scanned: object = None
-        """The state of the directories for which `_outdated` holds."""
+        """The directories' times of change, and the period of RESCAN_S, for which `_outdated`
+        holds. None forces a scan."""
         self._outdated = False
+        """The last scan found installed files that the server gets only with a restart."""
 
     def renew(self) -> Path:
         """Call it before a start. Returns the executable: the installed one if there is no copy."""

@@ -21,10 +21,13 @@ class SqlSession:
     def __init__(self, server: Server, address: str = "", **overrides: str) -> None:
         """`address`: host:port; by default this member's own server. `overrides` are for libpq."""
         self.address = address or f"{server.settings.host}:{server.settings.port}"
+        """Used only to connect, so call `close` when changing it."""
         self._server = server
         self._overrides = {"options": OPTIONS, **overrides}
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._running: asyncio.Task[list[Any]] | None = None
+        """The last query on `_connection`. It is never cancelled: `close` shuts the socket down to
+        end it, and frees the connection only afterwards."""
         self._lock = asyncio.Lock()
 
     @property

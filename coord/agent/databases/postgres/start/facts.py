@@ -60,9 +60,11 @@ class StartFacts:
         """`last`: the monitor of the server's previous run."""
         self.role_context = role_context
         self.group_state = UNKNOWN
+        """The group's record. UNKNOWN before `Step.READ_RECORD`, and if no node answered."""
         self.upstream = ""
         """The source's address, if there is one."""
         self.source_problem = "timed out"
+        """Why no source was found. It keeps this value if the first query did not end in time."""
         self.foreign = ""
         """The error message, if the data are foreign."""
         self.reinit = False
@@ -70,6 +72,8 @@ class StartFacts:
         self.claim: tuple[str, History] | None = None
         """The identifier and history that a primary records, if not those in pg_control."""
         self.kept_wal = False
+        """`Step.KEEP_WAL` has run, so the archive's marks must be corrected before the standby
+        starts."""
         self._context = context
         self._server = context.server
         self._last = last

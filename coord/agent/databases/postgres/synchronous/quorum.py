@@ -30,10 +30,13 @@ from coord.system.timeouts import scaled
 @dataclass
 class QuorumStandbys(SyncStandbys):
     count: int = 1
+    """`synchronous_quorum`. Commits wait for fewer while fewer standbys are available."""
     _applied_ms: NodeMs | None = None
-    """Since when all WAL senders are known to be on the server's list."""
+    """Since when the server has had the wanted list, with no WAL sender outside it. A change of the
+    list, or a commit that may have bypassed it, resets this and `_target` to None."""
     _target: int | None = None
-    """The end of the commits that may have waited for another list."""
+    """The primary's position SETTLE_MS after `_applied_ms`. Commits before it may have waited for
+    another list, so step 3 waits until enough standbys have reached it."""
 
     @property
     def _holders(self) -> int:

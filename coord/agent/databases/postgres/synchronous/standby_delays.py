@@ -19,6 +19,7 @@ class StandbyDelays:
     def __init__(self, session: SqlSession) -> None:
         self._session = session
         self._positions: dict[str, int] = {}
+        """By slot name: what each standby had confirmed at the previous `measure`."""
 
     async def measure(self) -> dict[str, float]:
         """The delays in ms by slot name. Empty if no standby has confirmed anything new.

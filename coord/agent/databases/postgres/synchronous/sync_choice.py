@@ -35,14 +35,20 @@ class SyncChoice:
     def __init__(self, count: int) -> None:
         self.count = count
         self._chosen: list[str] = []
+        """The last choice, without `_targets`: at most `count` standbys, all of which advanced
+        then."""
         self._preference: dict[str, int] = {}
-        """Higher is better. 0: it could not take over."""
+        """How the nodes rank each standby as the next primary; higher is better. 0 or absent: it
+        could not take over."""
         self._targets: set[str] = set()
+        """The targets of a switchover. They are chosen beyond `count`, to become promotable."""
         self._samples: deque[tuple[NodeMs, Mapping[str, float]]] = deque(maxlen=SAMPLES)
+        """The time and the delays of each recent `add_sample`, oldest first."""
         self._dropped: dict[str, tuple[int, NodeMs]] = {}
         """Standby -> how often it was dropped as lost or slow, and when last."""
         self._preferred: dict[tuple[str, str], tuple[NodeMs, int]] = {}
-        """(Standby, chosen standby) -> since when the first is preferred, and the position then."""
+        """(Standby, chosen standby) -> since when the first has been preferred, and the primary's
+        position then. It replaces the second if it has reached that position after HOLD_MS."""
 
     def set_members(self, members: Iterable[MemberStatus]) -> None:
         usable = [

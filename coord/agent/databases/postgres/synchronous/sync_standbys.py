@@ -76,25 +76,35 @@ class SyncStandbys:
     choice: SyncChoice | None = None
     """None: commits wait for every standby."""
     promotable: tuple[str, ...] = ()
-    """As in the coordinator; this member first."""
+    """The list that the coordinator last confirmed, with this member first. Empty before
+    `begin`."""
     awaited: tuple[str, ...] = ()
-    """As in the server."""
+    """The standbys that commits wait for, according to `begin` or the last completed WaitFor."""
     applied: bool = True
-    """The server is known to use `awaited`."""
+    """The server is known to use `awaited`. False from the start of a WaitFor until it is done,
+    after a running server was taken over, and when the caller wants the settings written again."""
     slack: int = 0
+    """How many standbys in `promotable` may lack a commit. Always 0 without quorum commit."""
     awaited_slack: int = 0
-    """Of the two lists."""
+    """How many of `awaited` need not confirm a commit. Always 0 without quorum commit."""
     senders: Set[str] = frozenset()
-    """Set by the caller: the standbys whose WAL senders found them in the list that they loaded."""
+    """The standbys whose WAL senders can confirm commits now. Each sender reloads the list by
+    itself, so this may differ from `awaited`. The caller sets it, and only quorum commit uses
+    it."""
     _pending: SetPromotable | None = None
-    """A write with an unknown outcome."""
+    """A write that was tried and is not done. The coordinator may have either list, so `next`
+    returns no other step until this one is done."""
     _bypassed: set[str] = field(default_factory=set)
-    """Promotable standbys that some commit may not have waited for."""
+    """Promotable standbys that some commit may not have waited for. They are taken off the
+    coordinator's list before any new step, and then have to qualify again."""
     _seen_ms: dict[str, NodeMs] = field(default_factory=dict)
+    """When each standby was last connected, advancing and not leaving. Inherited ones begin with
+    the time of `inherit`, which lets them connect to the new primary."""
     _advanced: dict[str, tuple[int, NodeMs]] = field(default_factory=dict)
     """Connected standby -> its position, and when it last advanced or had everything."""
     _targets: dict[str, tuple[NodeMs, int | None]] = field(default_factory=dict)
-    """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
+    """For a standby that is awaited but not promotable yet: since when, and the position that it
+    must reach. That is None for SETTLE_MS, while some commits may still use the old list."""
 
     @property
     def protects_commits(self) -> bool:
