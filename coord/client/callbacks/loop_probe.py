@@ -2,7 +2,7 @@
 
 The loop's members share this. If each late member probed the loop, they would make it later still.
 Unlike `runtime.lateness`, which records delays to explain and prevent a lost lease, this needs no
-timer in the loop. It runs only while code that should have stopped is watched (`overdue`).
+timer in the loop. It tells a blocked loop from a busy one, for rule 3 of `overdue`.
 """
 
 import asyncio
