@@ -13,7 +13,7 @@ something public, add its old name here:
 
 import sys
 from collections.abc import Callable, Coroutine
-from functools import wraps
+from functools import reduce, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
@@ -69,7 +69,7 @@ Value = TypeVar("Value")
 
 
 class _Alias(Generic[Value]):
-    """A descriptor that forwards reads and writes to the attribute `name`."""
+    """A descriptor that forwards reads and writes to the attribute `name`, which may have dots."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -77,10 +77,11 @@ class _Alias(Generic[Value]):
     def __get__(self, instance: object, owner: type) -> Value:
         if instance is None:
             return cast(Value, getattr(owner, self.name, self))
-        return cast(Value, getattr(instance, self.name))
+        return cast(Value, reduce(getattr, self.name.split("."), instance))
 
     def __set__(self, instance: object, value: Value) -> None:
-        setattr(instance, self.name, value)
+        *path, name = self.name.split(".")
+        setattr(reduce(getattr, path, instance), name, value)
 
 
 class MemberAliases:
@@ -101,6 +102,24 @@ class SharedConnectionAliases:
     gather = _Alias[Callable[..., None]]("note_heartbeat_interval")
     gather_s = _Alias[float]("batch_window_s")
     said = _Alias[int]("batches_sent")
+
+
+class LeaseTrackerAliases:
+    awaits_start = _Alias[bool]("serving.awaits_start")
+    failed = _Alias[bool]("serving.failed")
+    not_serving = _Alias[str]("serving.not_serving")
+    paused = _Alias[bool | None]("notices.paused")
+    report_failed = _Alias[Callable[..., None]]("serving.report_failed")
+    report_not_serving = _Alias[Callable[..., None]]("serving.report_not_serving")
+    report_restart = _Alias[Callable[..., None]]("notices.report_restart")
+    restart_notice = _Alias[Any]("notices.restart_notice")
+    restart_status = _Alias[Any]("notices.restart_status")
+    take_expiry = _Alias[Callable[[], Any]]("expiry.take_expiry")
+    timeout_factor = _Alias[float]("notices.timeout_factor")
+
+    @property
+    def only_starting(self: Any) -> bool:
+        return bool(self.serving.are_all_starting(self.authority.terms))
 
 
 class TimingReportAliases:

@@ -14,7 +14,8 @@ from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
-from coord.client.lease.tracker import UNCONFIRMED_MAX, LeaseTracker
+from coord.client.lease.promotions import UNCONFIRMED_MAX
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member.joining import closed_error
 from coord.client.member.registration import Registration
 from coord.client.member.runner import SessionRunner

@@ -5,21 +5,25 @@ import pickle
 import re
 import subprocess
 import sys
+from operator import attrgetter
 from pathlib import Path
 
 import pytest
 
 import coord
 from coord import compat
+from coord.client.session import LeaseTracker
 from coord.config import load
 from coord.errors import Unavailable
 from coord.fencing.terms import Fences
+from tests.support.client.trackers import S1, standby
 from tests.support.randomness import FixedRandom
 
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1", "127.0.0.1:2"]
 """Never connected to: no member is entered."""
 ATTRIBUTES = {
+    compat.LeaseTrackerAliases: LeaseTracker,
     compat.MemberAliases: lambda: coord.Member("g", "m", endpoints=ENDPOINTS),
     compat.SyncMemberAliases: lambda: coord.sync.Member("g", "m", endpoints=ENDPOINTS),
     compat.SharedConnectionAliases: lambda: coord.SharedConnection(endpoints=ENDPOINTS),
@@ -42,7 +46,9 @@ async def serve(config: Config, company: Company) -> coord.Tenure:
 
 
 def attribute_aliases(base):
-    return {old: alias.name for old, alias in vars(base).items() if not old.startswith("_")}
+    return {
+        old: alias.name for old, alias in vars(base).items() if isinstance(alias, compat._Alias)
+    }
 
 
 def test_old_names_and_modules_are_the_current_objects():
@@ -58,13 +64,22 @@ def test_old_names_and_modules_are_the_current_objects():
 def test_old_attributes_read_the_current_ones(base):
     instance = ATTRIBUTES[base]()
     for old, new in attribute_aliases(base).items():
-        assert getattr(instance, old) == getattr(instance, new)
+        assert getattr(instance, old) == attrgetter(new)(instance)
 
 
 def test_writing_an_old_attribute_sets_the_current_one():
     member = coord.Member("g", "m", endpoints=ENDPOINTS)
     member.nodes = list
     assert member.pool_factory is list
+
+
+def test_the_old_attributes_of_a_lease_tracker_reach_its_parts():
+    old = standby()
+    old.awaits_start = True
+    assert not old.only_starting
+    old.roles(100, S1, 10, {0: 7}, paused=True)
+    assert old.only_starting
+    assert old.paused
 
 
 def test_old_keywords_take_effect(tmp_path):

@@ -68,7 +68,7 @@ class RollingRestart:
 
     def use_tracker(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
-        tracker.report_restart(self._status())
+        tracker.notices.report_restart(self._status())
 
     def to_json(self) -> dict[str, Any] | None:
         own = self._own_notice()
@@ -76,9 +76,9 @@ class RollingRestart:
 
     def follow(self) -> None:
         """Call it after each message from the coordinator."""
-        if self._tracker.paused is None:  # No roles have arrived yet.
+        if self._tracker.notices.paused is None:  # No roles have arrived yet.
             return
-        old, self._notice = self._notice, self._tracker.restart_notice
+        old, self._notice = self._notice, self._tracker.notices.restart_notice
         supervisor, own = self._supervisor, self._own_notice()
         if own is None or old is None or own.step != old.step:
             self._stopped, self._had_failed = False, bool(supervisor.failure)
@@ -109,8 +109,8 @@ class RollingRestart:
         self.close()
         if self._notice is not None:
             self._timer = asyncio.get_running_loop().call_later(POLL_S, self.report)
-        if (status := self._status()) != self._tracker.restart_status:
-            self._tracker.report_restart(status)
+        if (status := self._status()) != self._tracker.notices.restart_status:
+            self._tracker.notices.report_restart(status)
             self._send_heartbeat()
 
     def close(self) -> None:

@@ -174,8 +174,8 @@ class GroupSession:
             return
         else:
             reason = ""
-        if reason != self._tracker.not_serving:
-            self._tracker.report_not_serving(reason)
+        if reason != self._tracker.serving.not_serving:
+            self._tracker.serving.report_not_serving(reason)
             self.member.send_heartbeat()
 
     def connected(self) -> bool:
@@ -220,7 +220,7 @@ class GroupSession:
         any_vacant = runner is not None and len(runner.owners) < runner.listed_slots
         self._apply(self._supervisor.follow(now, name, term, any_vacant))
         awaits_grant = self._accepted is None and (primary != other or self.member.terms())
-        if self._tracker.paused is not None and not awaits_grant:
+        if self._tracker.notices.paused is not None and not awaits_grant:
             self._informed.set()
 
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
@@ -279,8 +279,8 @@ class GroupSession:
     def _handle_update(self) -> None:
         """Handles a message from the coordinator, or promises that extend the lease."""
         now, member = self._now(), self.member
-        if self._tracker.paused is not None:  # The nodes have sent roles.
-            timeouts.set_factor(self._tracker.timeout_factor)
+        if self._tracker.notices.paused is not None:  # The nodes have sent roles.
+            timeouts.set_factor(self._tracker.notices.timeout_factor)
         self._supervisor.start_timeout_ms = timeouts.effective_ms(
             self._settings.program.start_timeout_ms
         )
@@ -293,7 +293,9 @@ class GroupSession:
                 term_of=member.term,
             )
         )
-        if (paused := self._tracker.paused) is not None and paused != self._supervisor.paused:
+        if (
+            paused := self._tracker.notices.paused
+        ) is not None and paused != self._supervisor.paused:
             log.info("the group is %s", "paused" if paused else "no longer paused")
             self._apply(self._supervisor.set_paused(now, paused))
         self._on_update()

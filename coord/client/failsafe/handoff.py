@@ -1,10 +1,28 @@
 """The failsafe state that an agent saves for its replacement, which may start during an outage."""
 
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any, Self
 
 from coord.client.failsafe.tracker import FailsafeListener, FailsafeView, Peer
-from coord.client.transport.failsafe_links import Endpoint
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """What another process needs to answer in this one's place, with no node to register at."""
+
+    key: str = field(repr=False)
+    """In PEM."""
+    certificate: str
+    """DER, in hex."""
+    host: str
+    listen_host: str
+    listen_port: int
+    port: int = 0
+    """The advertised port; 0 if it is `listen_port`."""
+    options: str = ""
+    """The options that gave these addresses. A process with other options chooses again."""
+    random_incarnation: str = ""
+    """The incarnation, if the kernel could not give one."""
 
 
 @dataclass(frozen=True, slots=True)

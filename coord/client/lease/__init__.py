@@ -1,6 +1,9 @@
-"""What surrounds the lease rules of `coord.client.lease.tracker`.
+"""A member's lease, without I/O. Start with `tracker`, which has the rules.
 
-`cadence` and `pace` decide when a heartbeat is due, `ownership` answers for any thread, and
-`handoff` passes a session to the next agent. `blocked_loop`, `stalls` and `pauses` deal with an
-event loop, a process and a machine that are held up.
+- Its values: `actions` for its runner, `records` for its readers, and the work that is `stopping`.
+- Its parts. Each owns its state and has no reference to the tracker, so none can extend a lease or
+  accept a term. `schedule` times heartbeats, with `cadence` and in overload with `pace`.
+  `promotions` batches grants, `releases` repeats releases, and `ending` closes and reopens
+  sessions. `serving`, `expiry` and `notices` only report.
+- Built on it: `ownership` answers for any thread, and `handoff` passes a session to the next agent.
 """

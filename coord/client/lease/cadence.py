@@ -1,4 +1,4 @@
-"""Decides when a member sends its next heartbeat. Does no I/O.
+"""Aligns the heartbeats of different members. Does no I/O.
 
 Most of what a heartbeat costs a node is waking up for it. So members send theirs up to a tenth of
 the interval early, at round times of the wall clock, and those of different hosts arrive together.

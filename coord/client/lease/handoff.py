@@ -8,6 +8,8 @@ new process continue under the same terms. The rules of `lease/tracker.py` hold 
 - Heartbeat sequence numbers never repeat: each process uses its own range, called an era.
 - A term that was given up stays given up. So there is no handoff state (None) while any slot is
   being released.
+
+A handoff moves no slot. The planned move of a slot to another member is `member/handover.py`.
 """
 
 import itertools
@@ -15,9 +17,10 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Self, TypeAlias
 
-from coord.client.failsafe.handoff import FailsafeHandoff
-from coord.client.lease.tracker import Action, Authority, LeaseTracker, Promote
-from coord.client.transport.failsafe_links import Endpoint
+from coord.client.failsafe.handoff import Endpoint, FailsafeHandoff
+from coord.client.lease.actions import Action, Promote
+from coord.client.lease.records import Authority
+from coord.client.lease.tracker import LeaseTracker
 from coord.interfaces import MemberMs
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
@@ -76,9 +79,12 @@ class HandoffTracker(LeaseTracker):
         super().__init__()
         self._publish = publish
         self._published: SessionHandoff | None = None
+        """The argument of the last call of `publish`."""
         self._inherited = inherited
+        """None once `resume` has used it."""
         self._until_ms = until_ms
         self._era = 0
+        """One more than the previous process had; 0 unless a session was resumed."""
         self.endpoint: Endpoint | None = None
         """The member's failsafe port, which the next process opens again."""
 
@@ -98,7 +104,7 @@ class HandoffTracker(LeaseTracker):
         self._era = handoff.era + 1
         self._sequences = itertools.count(self._era * SEQUENCES_PER_ERA + 1)
         self._highest, self._given_up = dict(handoff.highest), dict(handoff.given_up)
-        self._heartbeat_at = now
+        self._schedule.send_at(now)
         if handoff.terms:
             self._deadline = self._until_ms
             self._terms.update(handoff.terms)
@@ -136,7 +142,7 @@ class HandoffTracker(LeaseTracker):
             self._publish(state)
 
     def _handoff_state(self) -> SessionHandoff | None:
-        releasing = self.stopping or self._releases or self._leaving or self._closing
+        releasing = self.stopping or self._releases or self._ending.leaving
         if self.session is None or releasing:
             return None
         return SessionHandoff(
@@ -147,7 +153,7 @@ class HandoffTracker(LeaseTracker):
             era=self._era,
             index=self._index,
             terms=tuple(self.authority.terms.items()),
-            unconfirmed=tuple((self._starting | self._unconfirmed).items()),
+            unconfirmed=self.serving.pending(),
             highest=tuple(self._highest.items()),
             given_up=tuple(self._given_up.items()),
             failsafe=self._failsafe_state(),

@@ -2,7 +2,8 @@
 
 import os
 
-from coord.client.lease.tracker import Authority, LeaseTracker
+from coord.client.lease.records import Authority
+from coord.client.lease.tracker import LeaseTracker
 from coord.interfaces import Clock, MemberMs
 from coord.system.host_clock import PauseMeter
 

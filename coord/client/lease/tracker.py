@@ -22,34 +22,55 @@ The rules:
 7. A grant that rule 4 or 5 forbids is released, at the moment when another grant would have been
    accepted. To the coordinator, that is a promotion followed at once by stepping down.
 
-Whether the member serves under a term is only reported. No rule depends on it.
-
 States of a slot:
 
     offered --lease valid--> held --lost or release requested--> stopping --stopped--> released
+
+Each event first applies `_expire`, then its own change, and then `_due`. The rules are in:
+
+    1   `_send_heartbeat`, `acked`, `opened`, `_run_failsafe`; `begin_renewal`, `finish_renewal`
+    2   `Authority.term`. `_promote` adds terms, and only `_give_up` removes them.
+    3   `_expire`
+    4   `_give_up` and `_release` record the term, and `_sort_grants` checks it.
+    5   the first condition of each message's method, and `_sort_grants`
+    6   `_promote`, `stopped`
+    7   `_sort_grants`, `_refuse`
 """
 
 import itertools
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
-from heapq import heappop, heappush
+from dataclasses import dataclass, replace
 from math import inf
-from typing import TypeAlias
 
 from coord.client.failsafe.tracker import (
-    FailsafeAction,
     FailsafeListener,
     FailsafeTracker,
     FailsafeView,
     LeaseFacts,
     Peer,
 )
-from coord.client.lease.cadence import heartbeat_wait_ms
-from coord.client.lease.pace import Pace
-from coord.client.transport.hedging import Lease
+from coord.client.lease.actions import (
+    Action,
+    Demote,
+    LogWarning,
+    Promote,
+    Refuse,
+    SendHeartbeat,
+    SendReleased,
+)
+from coord.client.lease.ending import SessionEnding
+from coord.client.lease.expiry import ExpiryReports, at_risk_from
+from coord.client.lease.notices import Notices
+from coord.client.lease.promotions import PromotionQueue
+from coord.client.lease.records import Authority, Lease, Renewal
+from coord.client.lease.releases import PendingReleases
+from coord.client.lease.schedule import HeartbeatSchedule, WorkFacts
+from coord.client.lease.serving import ServingState, SlotTerms
+from coord.client.lease.stopping import Stopping, StoppingWork
+from coord.compat import LeaseTrackerAliases
 from coord.core.leases import holder_deadline_ms
-from coord.core.restarts import RestartNotice, RestartStatus
+from coord.core.restarts import RestartNotice
 from coord.interfaces import MemberMs, NodeMs
 
 REMEMBERED_HEARTBEATS = 64
@@ -59,267 +80,85 @@ REMEMBERED_SESSIONS = 16
 """Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
 """A group's default release timeout. It applies until a node reports the group's own."""
-URGENT_MS = 50
-"""Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
-UNCONFIRMED_MAX = 1_000
-"""Maximum promotions since the last acknowledged heartbeat, and terms in one heartbeat. This renews
-the lease between batches of callbacks and keeps a heartbeat at 15 KB; nodes accept 256 KiB."""
-REPEATED_MAX = 1_000
-"""Maximum releases resent with a heartbeat while no node replies. Resending all slots of the
-largest group would starve the other members in the same event loop."""
-
-
-@dataclass(frozen=True, slots=True)
-class SendHeartbeat:
-    """Send a heartbeat now. Its time is already recorded, so a delay only shortens the lease."""
-
-    session: bytes
-    sequence: int
-    taken: tuple[tuple[int, int], ...]
-    """(slot, term) under which the member serves, until a heartbeat with it is acknowledged."""
-    hedge: bool
-    """Send it on a further path, because no node has replied in time."""
-
-
-@dataclass(frozen=True, slots=True)
-class Promote:
-    """Start working under this term."""
-
-    slot: int
-    term: int
-
-
-@dataclass(frozen=True, slots=True)
-class Demote:
-    """The term is no longer valid. Stop all work under it, then call `LeaseTracker.stopped`."""
-
-    slot: int
-    term: int
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class Refuse:
-    """A grant was released because of its low term. The slot's next grant may be no better."""
-
-    slot: int
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class WarnAtRisk:
-    """The lease will run out unless a heartbeat is acknowledged soon. Emitted once per episode."""
-
-    left_ms: int
-
-
-@dataclass(frozen=True, slots=True)
-class SendReleased:
-    session: bytes
-    slot: int
-    term: int
-    stepping_down: bool
-
-
-@dataclass(frozen=True, slots=True)
-class SendClose:
-    session: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class Reopen:
-    """Open a new session."""
-
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class LogWarning:
-    """Write `text` to the log."""
-
-    text: str
-
-
-Action: TypeAlias = (
-    SendHeartbeat
-    | Promote
-    | Demote
-    | Refuse
-    | WarnAtRisk
-    | SendReleased
-    | SendClose
-    | Reopen
-    | LogWarning
-    | FailsafeAction
-)
-
-
-@dataclass(frozen=True, slots=True)
-class Authority:
-    """The terms that the member holds and when its lease ends. Readable from any thread without a
-    lock.
-
-    Each change creates a new instance, but all instances of a session share the `terms` dictionary,
-    which may have thousands of entries. Lost terms are removed before a later deadline is
-    published, so a reader never sees an old term with a new deadline.
-    """
-
-    until_ms: MemberMs = MemberMs(0)
-    """End of the lease on the member's clock, exclusive."""
-    terms: Mapping[int, int] = field(default_factory=dict)
-    """Slot -> term."""
-
-    def term(self, slot: int, now: MemberMs) -> int | None:
-        return self.terms.get(slot) if now < self.until_ms else None
-
-
-@dataclass(frozen=True, slots=True)
-class Renewal:
-    """A heartbeat that another thread sends while the event loop is blocked."""
-
-    session: bytes
-    sequence: int
-    index: int
-    """That of the newest roles at the time."""
-    authority: Authority
-    """What holds once it is acknowledged."""
 
 
 @dataclass(frozen=True, slots=True)
 class _SentHeartbeat:
     at_ms: MemberMs
-    taken: tuple[tuple[int, int], ...]
+    taken: SlotTerms
     promotions: int
+    """`PromotionQueue.count` when it was sent."""
     index: int
-    """That of the newest roles at the time."""
+    """The log index of the newest roles that the member had seen when it sent the heartbeat."""
 
 
-@dataclass(frozen=True, slots=True)
-class Stopping:
-    term: int
-    released: bool
-    """Whether to send Released once the work has stopped: the coordinator still counts the slot as
-    owned."""
-    stepping_down: bool
-
-
-class StoppingWork:
-    """Slots that were demoted and whose work has not stopped yet.
-
-    No method scans all slots, because a member may have to stop thousands at once.
-    """
-
-    def __init__(self) -> None:
-        self._by_slot: dict[int, Stopping] = {}
-        self._demotions: list[tuple[MemberMs, int, int]] = []
-        """A heap of (time, slot, term). Entries of finished work are removed lazily."""
-
-    @property
-    def slots(self) -> Collection[int]:
-        return self._by_slot.keys()
-
-    def add(self, slot: int, stopping: Stopping, *, since_ms: MemberMs) -> None:
-        self._by_slot[slot] = stopping
-        heappush(self._demotions, (since_ms, slot, stopping.term))
-
-    def contains(self, slot: int, term: int) -> bool:
-        stopping = self._by_slot.get(slot)
-        return stopping is not None and stopping.term == term
-
-    def owned_term(self, slot: int) -> int | None:
-        """The term whose work is stopping, unless the coordinator had ended it already."""
-        stopping = self._by_slot.get(slot)
-        return stopping.term if stopping is not None and stopping.released else None
-
-    def pop(self, slot: int, term: int) -> Stopping | None:
-        """Returns None if no work was stopping under this term."""
-        return self._by_slot.pop(slot) if self.contains(slot, term) else None
-
-    def is_overdue(self, now: MemberMs, timeout_ms: int) -> bool:
-        """Whether any work has been stopping for `timeout_ms`."""
-        while self._demotions:
-            since_ms, slot, term = self._demotions[0]
-            if self.contains(slot, term):
-                return now >= since_ms + timeout_ms
-            heappop(self._demotions)
-        return False
-
-
-class LeaseTracker:
+class LeaseTracker(LeaseTrackerAliases):
     """Implements rules 1-7 for one member. Each event method returns the actions to execute."""
 
     def __init__(self, unconfirmed_max: float = inf) -> None:
         """Further promotions wait while `unconfirmed_max` of them are not yet acknowledged."""
-        self._unconfirmed_max = unconfirmed_max
-        self._terms: dict[int, int] = {}
-        self.authority = Authority(MemberMs(0), self._terms)
+        # The session. `opened` sets its settings, which stay until the next one is opened.
         self.session: bytes | None = None
-        """The member's current session, if any."""
+        """None before the first session, and between two."""
         self.lease_ms = 0
         self.heartbeat_ms = 0
+        self._drift_ppm = 0
+        self._opened_at = MemberMs(0)
+        self.is_lock = False
+        """The nodes treat the session as one use of a lock, which serves from its grant."""
+        self._index = -1
+        """The log index of the session's newest roles, or -1 before the first (rule 5)."""
+        self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
+
+        # The slots. Each dictionary maps a slot to a term.
+        self._offered: dict[int, int] = {}
+        """Grants in the newest roles that rules 4 and 5 allow, until accepted or released."""
+        self._refused: dict[int, int] = {}
+        """Those that they forbid, until they are released (rule 7)."""
+        self._terms: dict[int, int] = {}
+        """The held terms. It is the same object as `authority.terms`. Each session has its own, by
+        which other threads tell whether a renewal belongs to the current session."""
+        self._stopping = StoppingWork()
+        """From Demote until `stopped`, even if the session ends. None of its slots is held."""
+        self._highest: dict[int, int] = {}
+        """The highest term in the roles of any session (rule 5). No entry is ever removed; the size
+        of the group bounds them."""
+        self._given_up: dict[int, int] = {}
+        """The highest term that was given up in any session (rule 4). It is kept likewise."""
+        self._promote_at: MemberMs | None = None
+        """Grants wait until then, when a recent pause of the machine would show on the clock."""
         self.release_timeout_ms = STOP_TIMEOUT_MS
         """How long work may take to stop before heartbeats cease, so that a stuck member does not
         keep the slot: the group's setting, as last reported."""
-        self.timeout_factor = 1.0
-        """See `Roles.timeout_factor`."""
-        self.paused: bool | None = None
-        """Whether an operator has paused the group, as last reported. None: not reported yet."""
-        self.restart_notice: RestartNotice | None = None
-        """The step of a rolling restart, as last reported."""
-        self.restart_status: RestartStatus | None = None
-        """For each heartbeat. Only the agent sets it."""
-        self._wall_offset_ms: int | None = None
-        """How far the wall clock is ahead of the member's. It only aligns heartbeats."""
-        self.awaits_start = False
-        """Whether the member serves under a new term only from `started` on, or else at once."""
-        self.not_serving = ""
-        """Why the member's program cannot work now. Meanwhile no term is reported as taken."""
-        self.failed = False
-        """The member reports itself failed, which has the same effect."""
-        self.is_lock = False
-        """The nodes treat the session as one use of a lock, which serves from its grant."""
-        self._ran_out_at: MemberMs | None = None
-        self._unrenewed: dict[int, tuple[int, MemberMs]] = {}
-        """By slot: the last term that was lost for lack of a renewal, and its lease's end."""
-        self._promote_at: MemberMs | None = None
-        self._drift_ppm = 0
+
+        # The lease.
         self._deadline: MemberMs | None = None
+        """Its end by heartbeats alone. None until the first renewal; in a session it only grows."""
+        self.authority = Authority(MemberMs(0), self._terms)
+        """What rule 2 reads. While terms are held, it ends at `_deadline`, or later by promises."""
+        self._sending = False
+        """Whether it is renewed: a session is open and not closing, and no work is overdue."""
         self._sequences = itertools.count(1)
         """Threads share it: an acknowledgement must not fit a heartbeat that was sent later."""
-        self._renewed: Authority | None = None
-        """The result of `finish_renewal`, and the only field that other threads set."""
         self._sent: dict[int, _SentHeartbeat] = {}
-        self._sending = False
-        self._pace = Pace()
-        self._is_regular = False
-        """Nothing but the interval calls for the next heartbeat."""
-        self._heartbeat_at = self._last_heartbeat_at = MemberMs(0)
-        self._confirmed_at = MemberMs(-URGENT_MS)
-        self._repeat_at: MemberMs | None = MemberMs(0)
-        """When releases are sent again. None: one lease after the next acknowledgement."""
-        self._opened_at = MemberMs(0)
-        self._promise_ends_at: MemberMs | None = None
-        self._warned = False
-        self._index = -1
-        # Keyed by slot. A group has few enough slots to remember all that this member ever owned.
-        self._offered: dict[int, int] = {}
-        self._candidates: OrderedDict[int, None] = OrderedDict()  # Slots to promote next.
-        self._deferred: set[int] = set()
-        self._highest: dict[int, int] = {}
-        self._given_up: dict[int, int] = {}
-        self._stopping = StoppingWork()
-        self._refused: dict[int, int] = {}  # Grants to release under rule 7.
-        self._starting: dict[int, int] = {}  # Held terms that await `started`.
-        self._unconfirmed: dict[int, int] = {}  # The other held terms, until they are reported.
-        self._confirm_soon = False
-        self._promotions = self._acked_promotions = 0
-        self._releases: dict[int, tuple[int, bool]] = {}
-        self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
-        self._leaving = False
-        self._closing = False
-        self._reopen: str | None = None
-        self._refused_session: bytes | None = None
+        """By sequence number: the session's heartbeats since the newest acknowledged one."""
+        self._renewed: Authority | None = None
+        """The result of `finish_renewal`, and the only field that other threads set. The event loop
+        never clears it, because that could overwrite a newer one."""
         self.failsafe = FailsafeTracker()
+        self._promise_ends_at: MemberMs | None = None
+        """When this member's own promises stop delaying its grants. It only sets the timer."""
+
+        # The parts that time messages and report. None can extend the lease or accept a term.
+        self._schedule = HeartbeatSchedule()
+        self._promotions = PromotionQueue(unconfirmed_max)
+        self._releases = PendingReleases()
+        self._ending = SessionEnding()
+        self.serving = ServingState(unconfirmed_max)
+        self.expiry = ExpiryReports()
+        self.notices = Notices()
+
+    # Queries.
 
     def is_primary(self, slot: int, now: MemberMs) -> bool:
         """Rule 2: only compares the lease deadline with `now`."""
@@ -337,13 +176,9 @@ class LeaseTracker:
         return self.is_primary(0, now) and now >= (self._deadline or MemberMs(0))
 
     @property
-    def _can_serve(self) -> bool:
-        return not self.not_serving and not self.failed
-
-    @property
-    def only_starting(self) -> bool:
-        """Whether the member holds terms, and all of them await `started`."""
-        return 0 < len(self._starting) == len(self._terms)
+    def valid_ms(self) -> int:
+        """How long a heartbeat renews the lease for."""
+        return holder_deadline_ms(0, self.lease_ms, self._drift_ppm)
 
     def why_waiting(self) -> str:
         """Why a member that holds no term has not accepted or released its grants, if known."""
@@ -356,7 +191,7 @@ class LeaseTracker:
             return "a former primary may still be working in failsafe mode"
         if slot in self._refused:
             return self._why_refused(slot, self._refused[slot])
-        return "it waits after a failed promotion" if slot in self._deferred else ""
+        return "it waits after a failed promotion" if self._promotions.is_deferred(slot) else ""
 
     @property
     def stopping(self) -> Collection[int]:
@@ -388,20 +223,14 @@ class LeaseTracker:
 
     def wake_at(self) -> MemberMs | None:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
-        times = []
+        times: list[MemberMs | None] = []
         if self._sending:
-            due = (
-                self._next_heartbeat_at(),
-                self._promise_ends_at,
-                self._promote_at,
-                self.failsafe.wake_at,
-            )
-            times = [at for at in due if at is not None]
-        if self.authority.terms:
-            times.append(self.authority.until_ms)
-            if not self._warned:
-                times.append(self.authority.until_ms - self.lease_ms // 3)
-        return min(times, default=None)
+            heartbeat_at = self._schedule.next_at(self._work_facts)
+            times += heartbeat_at, self._promise_ends_at, self._promote_at, self.failsafe.wake_at
+        if self._terms:
+            until_ms = self.authority.until_ms
+            times += until_ms, self.expiry.wake_at(until_ms, self.lease_ms)
+        return min([at for at in times if at is not None], default=None)
 
     # For any thread. The event loop may go on at any point in these.
 
@@ -434,55 +263,36 @@ class LeaseTracker:
         if is_current and owns_all and now < latest.until_ms < sent.authority.until_ms:
             self._renewed = sent.authority
 
-    # Settings and reports. They take effect with the next event.
+    # Settings. They take effect with the next event.
 
     def attach(self, node_ms: Callable[[], NodeMs], *, awaits_start: bool) -> None:
         """Promises run on the clock `node_ms`."""
-        self.failsafe.node_ms, self.awaits_start = node_ms, awaits_start
+        self.failsafe.node_ms = node_ms
+        self.serving.set_awaits_start(awaits_start)
 
     def set_timeouts(self, release_timeout_ms: int | None, factor: float) -> None:
         """From the roles. Those of an older node have no release timeout."""
         if release_timeout_ms is not None:
             self.release_timeout_ms = release_timeout_ms
-        self.timeout_factor = max(1.0, factor)
+        self.notices.set_timeout_factor(factor)
 
     def add_stop_margin(self, margin_ms: Callable[[], int]) -> Callable[[], None]:
         """Some work is stopped this long before the lease ends. Returns what removes the margin."""
         self.failsafe.stop_margins.append(margin_ms)
         return lambda: self.failsafe.stop_margins.remove(margin_ms)
 
-    def report_failed(self, failed: bool) -> None:
-        self.failed = failed
-
-    def report_not_serving(self, why: str) -> None:
-        self.not_serving = why
-
-    def report_restart(self, status: RestartStatus) -> None:
-        self.restart_status = status
-
-    def take_expiry(self) -> MemberMs | None:
-        """The end of a lease with which terms were lost since the last call. For diagnosis."""
-        ended_ms, self._ran_out_at = self._ran_out_at, None
-        return ended_ms
-
-    def unrenewed_ms(self, now: MemberMs, slot: int, term: int) -> int:
-        """For `Released.unrenewed_for`. 0 if the term was given up for another reason."""
-        lost, until_ms = self._unrenewed.get(slot, (0, now))
-        length_ms = holder_deadline_ms(0, self.lease_ms, self._drift_ppm)
-        return now - until_ms + length_ms if lost == term else 0
-
     def set_overloaded(self, overloaded: bool, reserve_ms: int | None = None) -> None:
         """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
         because promises would cost more than the heartbeats. See `Pace.reserve_ms`."""
-        self._pace.overloaded = overloaded and self.failsafe.view is None and not self.is_lock
-        self._pace.reserve_ms = reserve_ms
+        may_delay = self.failsafe.view is None and not self.is_lock
+        self._schedule.set_overloaded(overloaded and may_delay, reserve_ms)
 
     # Events.
 
     def tick(self, now: MemberMs, wall_ms: int | None = None) -> list[Action]:
         """Handles the passing of time. May be called at any time; must be called at `wake_at`."""
         if wall_ms is not None:
-            self._wall_offset_ms = wall_ms - int(now)
+            self._schedule.set_wall_clock(now, wall_ms)
         return self._expire(now) + self._due(now)
 
     def opened(
@@ -507,14 +317,14 @@ class LeaseTracker:
         self.lease_ms, self.heartbeat_ms = lease_ms, heartbeat_ms
         self._drift_ppm = drift_ppm
         self._index = -1
-        self._reopen = None
-        self._heartbeat_at = self._opened_at = now
-        self._pace, self._is_regular = Pace(), False
+        self._opened_at = now
         self.is_lock = is_lock
+        self._ending.opened()
+        self._schedule.begin_session(now)
         if is_lock and requested_ms is not None:
             self._deadline = holder_deadline_ms(requested_ms, lease_ms, drift_ppm)
             self.authority = replace(self.authority, until_ms=self._deadline)
-            self._heartbeat_at = max(now, requested_ms + heartbeat_ms)
+            self._schedule.send_at(max(now, requested_ms + heartbeat_ms))
         return actions + self._after_work_stopped() + self._due(now)
 
     def acked(self, now: MemberMs, session: bytes, sequence: int) -> list[Action]:
@@ -524,20 +334,14 @@ class LeaseTracker:
         if sent is not None:
             until = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
             self._deadline = until if self._deadline is None else max(self._deadline, until)
-            until = max(self._deadline, self.failsafe.extended_ms)
-            self.authority = replace(self.authority, until_ms=until)
+            self._extend(now, max(self._deadline, self.failsafe.extended_ms))
             self._sent = {
                 number: heartbeat for number, heartbeat in self._sent.items() if number > sequence
             }
-            for slot, term in sent.taken:
-                if self._unconfirmed.get(slot) == term:
-                    del self._unconfirmed[slot]
-            self._acked_promotions = sent.promotions
-            self._pace.answered(now, sent.at_ms)
-            self._confirm_soon |= len(sent.taken) >= self._unconfirmed_max
-            self._warned = self._warned and until - now <= self.lease_ms // 3
-            if self._repeat_at is None:
-                self._repeat_at = now + self.lease_ms
+            self._schedule.acked(now, sent.at_ms)
+            self._promotions.acked(sent.promotions)
+            self._releases.acked(now, self.lease_ms)
+            self.serving.acked(sent.taken)
         return actions + self._due(now)
 
     def check_log(self, now: MemberMs, session: bytes, sequence: int, index: int) -> list[Action]:
@@ -566,35 +370,18 @@ class LeaseTracker:
         actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
-        self._index, self.paused, self.restart_notice = index, paused, restart
+        self._index = index
+        self.notices.follow_roles(paused, restart)
         self.failsafe.update(session, failsafe, is_owner=bool(owned))
-        self._offered, self._refused = {}, {}
-        for slot, term in owned.items():
-            highest = self._highest[slot] = max(term, self._highest.get(slot, 0))
-            if self._terms.get(slot) == term:
-                continue
-            if term > self._given_up.get(slot, 0) and term == highest:
-                self._offered[slot] = term
-            elif slot in self._terms:
-                text = f"ignored term {term} of slot {slot}: term {highest} was seen before"
-                actions.append(LogWarning(text))
-            elif not self._is_releasing(slot, term):
-                self._refused[slot] = term
+        actions += self._sort_grants(owned)
         if self._offered and clock_lag_ms and self._promote_at is None:
             self._promote_at = now + clock_lag_ms
-        self._candidates = OrderedDict.fromkeys(self._offered | self._refused)
+        self._promotions.replace(self._offered | self._refused)
         lost = [
-            slot
-            for slot, term in self.authority.terms.items()
-            if slot not in owned or owned[slot] > term
+            slot for slot, term in self._terms.items() if slot not in owned or owned[slot] > term
         ]
         actions += self._give_up(now, lost, "the coordinator took the slot away", released=False)
-        # A slot that is no longer listed confirms its release.
-        self._releases = {
-            slot: release
-            for slot, release in self._releases.items()
-            if owned.get(slot) == release[0]
-        }
+        self._releases.follow_roles(owned)
         return actions + self._due(now)
 
     def release_requested(
@@ -605,10 +392,10 @@ class LeaseTracker:
         # A node that has just restarted may repeat outdated requests.
         refused = self._refused.get(slot) == term and slot not in self.stopping
         is_current = refused or term >= self._highest.get(slot, 0)
-        if session == self.session and not self._closing and is_current:
+        if session == self.session and not self._ending.closing and is_current:
             self.release_timeout_ms = timeout_ms
             why = reason or "the coordinator asked for the slot"
-            if self.authority.terms.get(slot) == term:
+            if self._terms.get(slot) == term:
                 actions += self._give_up(now, [slot], why)
             elif not self._stopping.contains(slot, term):
                 actions += self._release(slot, term)
@@ -617,7 +404,7 @@ class LeaseTracker:
     def step_down(self, now: MemberMs, slot: int) -> list[Action]:
         """The member gives up a slot voluntarily."""
         actions = self._expire(now)
-        if slot in self.authority.terms:
+        if slot in self._terms:
             actions += self._give_up(now, [slot], "this member stepped down", stepping_down=True)
         elif slot in self._offered:
             actions += self._release(slot, self._offered[slot], stepping_down=True)
@@ -626,20 +413,16 @@ class LeaseTracker:
     def started(self, now: MemberMs, terms: Iterable[tuple[int, int]]) -> list[Action]:
         """The work that these Promotes asked for has begun. Each is a (slot, term)."""
         actions = self._expire(now)
-        for slot, term in terms:
-            if self._starting.get(slot) == term:
-                self._unconfirmed[slot] = self._starting.pop(slot)
-                self._confirm_soon = True
+        self.serving.started(terms)
         return actions + self._due(now)
 
     def defer(self, slot: int) -> None:
         """Accepts no further term of the slot until `end_deferrals`. One that is offered meanwhile
         is released at once if the coordinator asks for it."""
-        self._deferred.add(slot)
+        self._promotions.defer(slot)
 
     def end_deferrals(self, now: MemberMs) -> list[Action]:
-        self._candidates.update(dict.fromkeys(sorted(self._deferred)))
-        self._deferred.clear()
+        self._promotions.end_deferrals()
         return self.tick(now)
 
     def stopped(self, now: MemberMs, slot: int, term: int) -> list[Action]:
@@ -647,8 +430,9 @@ class LeaseTracker:
         actions = self._expire(now)
         stopping = self._stopping.pop(slot, term)
         if stopping is not None:
-            self._candidates[slot] = None
-            last = self._leaving and not self.stopping
+            self._promotions.add(slot)
+            # The Close that follows the last work also releases its slot.
+            last = self._ending.leaving and not self.stopping
             if stopping.released and self.session is not None and not last:
                 actions += self._release(slot, term, stepping_down=stopping.stepping_down)
             actions += self._after_work_stopped()
@@ -659,12 +443,8 @@ class LeaseTracker:
         actions = self._expire(now)
         if session == self.session:
             why = f"the session ended: {reason or cause}"
-            if cause == "refused" and not self._closing:
-                # A refused session lasts until its lease ends. Closing it lets a standby take over
-                # sooner.
-                self._refused_session = session
             actions += self._end_session(now, why)
-            self._reopen = why
+            self._ending.closed(session, why, refused=cause == "refused")
             actions += self._after_work_stopped()
         return actions + self._due(now)
 
@@ -672,8 +452,8 @@ class LeaseTracker:
         """The stream broke. Keeps all terms, and sends a heartbeat at once to attach the session to
         another node."""
         actions = self._expire(now)
-        self._heartbeat_at = self._repeat_at = now
-        self._is_regular = False
+        self._schedule.send_at(now)
+        self._releases.stream_lost(now)
         return actions + self._due(now)
 
     def hedge(self, now: MemberMs) -> list[Action]:
@@ -682,9 +462,8 @@ class LeaseTracker:
         return actions + self._send_heartbeat(now, hedge=True) if self._sending else actions
 
     def expedite_heartbeat(self, now: MemberMs) -> list[Action]:
-        """Sends the next heartbeat early, but at least URGENT_MS after the previous one."""
-        self._heartbeat_at = min(self._heartbeat_at, max(now, self._last_heartbeat_at + URGENT_MS))
-        self._is_regular = False
+        """Sends the next heartbeat early."""
+        self._schedule.expedite(now)
         return self.tick(now)
 
     def listening(
@@ -703,41 +482,32 @@ class LeaseTracker:
 
     def promise(self, peer: Peer, term: int, duration_ms: int) -> str:
         """Answers a peer's request: returns why it is refused, or nothing."""
-        working = bool(self.authority.terms or self.stopping)
+        working = bool(self._terms or self.stopping)
         return self.failsafe.promise(peer, term, duration_ms, working=working)
 
     def leave(self, now: MemberMs) -> list[Action]:
         """Gives up all slots, then closes the session. The tracker cannot be used again."""
         actions = self._expire(now)
-        self._leaving = True
-        actions += self._give_up(now, list(self.authority.terms), "this member is leaving")
+        self._ending.leave()
+        actions += self._give_up(now, list(self._terms), "this member is leaving")
         return actions + self._after_work_stopped() + self._due(now)
 
-    # State transitions.
+    # Before and after each event.
 
     def _expire(self, now: MemberMs) -> list[Action]:
-        """Applies lease expiry (rule 3). Runs before each event is handled."""
+        """Takes over another thread's renewal, and then applies rule 3. Runs before each event."""
         actions: list[Action] = []
         if self._renewed is not None and (latest := self.latest_authority()) is not self.authority:
-            self.authority, self._deadline, self._warned = latest, latest.until_ms, False
-        if self.authority.terms and now >= self.authority.until_ms:
-            self._ran_out_at = self.authority.until_ms
+            self.authority, self._deadline = latest, latest.until_ms
+            self.expiry.renewed_by_thread()
+        if self._terms and now >= self.authority.until_ms:
+            self.expiry.ran_out(self.authority.until_ms)
             why = "the lease ran out: no heartbeat was acknowledged in time"
             if detail := self.failsafe.why_not_extended(self._lease_facts()):
                 why = f"{why}, and {detail}"
-            actions += self._give_up(now, list(self.authority.terms), why)
-            # After an outage, the nodes have to catch up with the releases of all members.
-            self._repeat_at = None
+            actions += self._give_up(now, list(self._terms), why)
+            self._releases.lease_ran_out()
         return actions
-
-    def _next_heartbeat_at(self) -> MemberMs:
-        if not (self._pace.overloaded and self._is_regular):
-            return self._heartbeat_at
-        stops_at = self.authority.until_ms - self.failsafe.stop_margin_ms() if self._terms else None
-        if self._offered or self.stopping:
-            stops_at = self._last_heartbeat_at  # Starting and stopping leave no time to spare.
-        paced_at = self._pace.due_at(self.lease_ms, stops_at, self._wall_offset_ms)
-        return max(self._heartbeat_at, paced_at)
 
     def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
@@ -745,21 +515,39 @@ class LeaseTracker:
         promised_ms = self.failsafe.promise_left_ms()
         self._promise_ends_at = now + promised_ms if promised_ms else None
         actions = self._promote(now)
-        if self._confirm_soon and self._unconfirmed and self._can_serve:
-            self._confirm_at_once(now)
+        if self.serving.needs_heartbeat():
+            self._schedule.expedite_taken(now)
         # If work does not stop in time, heartbeats cease and the session expires.
         stuck = self.is_overdue(now)
-        self._sending = self.session is not None and not self._closing and not stuck
+        self._sending = self.session is not None and not self._ending.closing and not stuck
         if self._sending:
-            if now >= self._next_heartbeat_at():
+            if now >= self._schedule.next_at(self._work_facts):
                 actions += self._send_heartbeat(now)
             if self.failsafe.view is not None:
                 actions += self._run_failsafe(now)
-        left = self.authority.until_ms - now
-        if self.authority.terms and not self._warned and left <= self.lease_ms // 3:
-            self._warned = True
-            actions.append(WarnAtRisk(left))
+        if self._terms:
+            actions += self.expiry.due(now, self.authority.until_ms, self.lease_ms)
         return actions
+
+    # Renewing the lease.
+
+    def _send_heartbeat(self, now: MemberMs, *, hedge: bool = False) -> list[Action]:
+        """Rule 1: records the time before the runner can send anything."""
+        assert self.session is not None
+        sequence, taken = next(self._sequences), self.serving.next_taken()
+        self._sent[sequence] = _SentHeartbeat(now, taken, self._promotions.count, self._index)
+        if len(self._sent) > REMEMBERED_HEARTBEATS:
+            del self._sent[next(iter(self._sent))]
+        actions: list[Action] = [SendHeartbeat(self.session, sequence, taken, hedge)]
+        next_at = self._schedule.sent(now, self.heartbeat_ms, has_taken=bool(taken), hedge=hedge)
+        if next_at is not None:
+            has_lease = now < self.authority.until_ms
+            actions += self._releases.repeat(now, next_at, self.lease_ms, has_lease=has_lease)
+        return actions
+
+    def _extend(self, now: MemberMs, until_ms: MemberMs) -> None:
+        self.authority = Authority(until_ms, self._terms)
+        self.expiry.renewed(now, until_ms, self.lease_ms)
 
     def _run_failsafe(self, now: MemberMs) -> list[Action]:
         lease = self._lease_facts()
@@ -769,8 +557,7 @@ class LeaseTracker:
         actions: list[Action] = [*self.failsafe.due(now, lease)]
         until = self.failsafe.extended_ms
         if lease.term is not None and until > self.authority.until_ms:
-            self.authority = replace(self.authority, until_ms=until)
-            self._warned = self._warned and until - now <= self.lease_ms // 3
+            self._extend(now, until)
         return actions
 
     def _lease_facts(self) -> LeaseFacts:
@@ -784,48 +571,64 @@ class LeaseTracker:
             drift_ppm=self._drift_ppm,
         )
 
+    def _work_facts(self) -> WorkFacts:
+        stops_at = self.authority.until_ms - self.failsafe.stop_margin_ms() if self._terms else None
+        return WorkFacts(self.lease_ms, stops_at, bool(self._offered or self.stopping))
+
+    # Accepting terms.
+
+    def _sort_grants(self, owned: Mapping[int, int]) -> list[Action]:
+        """Rules 4 and 5: decides which of the listed terms are offered, and which are refused."""
+        actions: list[Action] = []
+        self._offered, self._refused = {}, {}
+        for slot, term in owned.items():
+            highest = self._highest[slot] = max(term, self._highest.get(slot, 0))
+            if self._terms.get(slot) == term:
+                continue
+            if term > self._given_up.get(slot, 0) and term == highest:
+                self._offered[slot] = term
+            elif slot in self._terms:
+                text = f"ignored term {term} of slot {slot}: term {highest} was seen before"
+                actions.append(LogWarning(text))
+            elif not self._is_releasing(slot, term):
+                self._refused[slot] = term
+        return actions
+
     def _promote(self, now: MemberMs) -> list[Action]:
+        """Under a valid lease, accepts offered terms and releases refused ones."""
         if self._promote_at is not None and now < self._promote_at:
             return []
         self._promote_at = None
-        if not self._candidates or self._leaving or self._deadline is None:
+        if not self._promotions or self._ending.leaving or self._deadline is None:
             return []
         # Work that starts on a lease at risk would most likely be stopped again.
-        if self._deadline - now <= self.lease_ms // 3:
+        if now >= at_risk_from(self._deadline, self.lease_ms):
             return []
         if not self.failsafe.may_take_up():
             return []
         actions: list[Action] = []
         accepted: dict[int, int] = {}
-        room = self._unconfirmed_max - (self._promotions - self._acked_promotions)
-        while self._candidates and len(accepted) < room:
-            slot, _ = self._candidates.popitem(last=False)
-            if slot in self.stopping or slot in self._deferred:
+        while (slot := self._promotions.pop()) is not None:
+            if slot in self.stopping:  # Rule 6. `stopped` queues the slot again.
                 continue
             if slot in self._offered:
                 accepted[slot] = self._offered.pop(slot)
+                self._promotions.promoted()
             elif slot in self._refused:
                 actions += self._refuse(slot, self._refused[slot])
         if accepted:
             self.failsafe.term_started()
             self._terms.update(accepted)
             self.authority = Authority(self._deadline, self._terms)
-            self._promotions += len(accepted)
             self._begin(accepted)
-            if len(accepted) >= room:  # The next batch waits for an acknowledgement.
-                self._confirm_at_once(now)
+            if self._promotions.is_batch_full:
+                self._schedule.expedite_taken(now)
         return actions + [Promote(slot, term) for slot, term in accepted.items()]
 
     def _begin(self, terms: Mapping[int, int]) -> None:
-        if self.is_lock:
-            return
-        (self._starting if self.awaits_start else self._unconfirmed).update(terms)
-        self._confirm_soon |= not self.awaits_start
-
-    def _confirm_at_once(self, now: MemberMs) -> None:
-        """Slots that begin to serve one by one within URGENT_MS share a heartbeat."""
-        self._heartbeat_at = min(self._heartbeat_at, max(now, self._confirmed_at + URGENT_MS))
-        self._is_regular = False
+        """These terms are held from now on."""
+        if not self.is_lock:
+            self.serving.promoted(terms)
 
     def _refuse(self, slot: int, term: int) -> list[Action]:
         """Rule 7. After a term that was merely given up, the next one is acceptable."""
@@ -842,38 +645,9 @@ class LeaseTracker:
         )
 
     def _is_releasing(self, slot: int, term: int) -> bool:
-        sent = self._releases.get(slot)
-        return self._stopping.owned_term(slot) == term or (sent is not None and sent[0] == term)
+        return term in (self._stopping.owned_term(slot), self._releases.term(slot))
 
-    def _send_heartbeat(self, now: MemberMs, *, hedge: bool = False) -> list[Action]:
-        assert self.session is not None
-        sequence = next(self._sequences)
-        count = int(min(len(self._unconfirmed), self._unconfirmed_max)) if self._can_serve else 0
-        taken = tuple(itertools.islice(self._unconfirmed.items(), count))
-        if taken:
-            self._confirmed_at = now
-        # Terms that are held back are reported as soon as the member can serve.
-        self._confirm_soon = bool(self._unconfirmed) and not taken
-        self._pace.sent(now)
-        self._sent[sequence] = _SentHeartbeat(now, taken, self._promotions, self._index)
-        if len(self._sent) > REMEMBERED_HEARTBEATS:
-            del self._sent[next(iter(self._sent))]
-        actions: list[Action] = [SendHeartbeat(self.session, sequence, taken, hedge)]
-        if hedge and not self._pace.overloaded:
-            return actions
-        self._last_heartbeat_at, wait_ms = now, self.heartbeat_ms
-        if self._wall_offset_ms is not None:
-            wait_ms = heartbeat_wait_ms(int(now) + self._wall_offset_ms, wait_ms)
-        self._heartbeat_at, self._is_regular = now + wait_ms, True
-        # Only the next Roles message confirms a Released, so resend it until then.
-        if self._repeat_at is not None and now >= self._repeat_at:
-            valid = now < self.authority.until_ms
-            sparing = self._releases and not valid
-            self._repeat_at = now + self.lease_ms if sparing else self._heartbeat_at
-            limit = None if valid else REPEATED_MAX
-            for slot, (term, stepping_down) in itertools.islice(self._releases.items(), limit):
-                actions.append(SendReleased(self.session, slot, term, stepping_down))
-        return actions
+    # Giving up terms.
 
     def _give_up(
         self,
@@ -885,24 +659,16 @@ class LeaseTracker:
         stepping_down: bool = False,
     ) -> list[Action]:
         """Revokes the terms (rule 4) before the work is asked to stop."""
-        actions: list[Action] = []
-        left_ms = self.authority.until_ms - now
-        # Margins are at most half of the lease, and there can be one for each slot.
-        is_late = left_ms <= 0 or (
-            left_ms <= self.lease_ms // 2 and left_ms <= self.failsafe.stop_margin_ms()
-        )
+        demotions = []
         for slot in slots:
-            term = self._terms.pop(slot)
-            if is_late:
-                self._unrenewed[slot] = (term, self.authority.until_ms)
-            self._given_up[slot] = term
-            self._starting.pop(slot, None)
-            self._unconfirmed.pop(slot, None)
-            stopping = Stopping(term, released, stepping_down)
-            self._stopping.add(slot, stopping, since_ms=now)
-            actions.append(Demote(slot, term, why))
-        self.authority = replace(self.authority)
-        return actions
+            term = self._given_up[slot] = self._terms.pop(slot)
+            self._stopping.add(slot, Stopping(term, released, stepping_down), since_ms=now)
+            self.serving.demoted(slot)
+            demotions.append(Demote(slot, term, why))
+        self.authority = replace(self.authority)  # Readers notice a change by its identity.
+        until_ms, margin_ms = self.authority.until_ms, self.failsafe.stop_margin_ms
+        self.expiry.demoted(now, demotions, until_ms, self.lease_ms, margin_ms)
+        return [*demotions]
 
     def _release(self, slot: int, term: int, *, stepping_down: bool = False) -> list[Action]:
         """Reports to the coordinator that no work runs or will run under this term."""
@@ -912,34 +678,22 @@ class LeaseTracker:
             del self._offered[slot]
         if self._refused.get(slot) == term:
             del self._refused[slot]
-        self._releases[slot] = (term, stepping_down)
-        return [SendReleased(self.session, slot, term, stepping_down)]
+        release = SendReleased(self.session, slot, term, stepping_down)
+        self._releases.add(release)
+        return [release]
 
     def _end_session(self, now: MemberMs, why: str) -> list[Action]:
         assert self.session is not None
-        self._ended.append(self.session)
-        actions = self._give_up(now, list(self.authority.terms), why, released=False)
+        self._ended.append(self.session)  # First, because `begin_renewal` checks it last.
+        actions = self._give_up(now, list(self._terms), why, released=False)
         self._terms = {}
         self.authority = replace(self.authority, terms=self._terms)
         self.session = self._deadline = None
-        self._closing = False
-        self._offered, self._refused, self._sent, self._releases = {}, {}, {}, {}
-        self._acked_promotions = self._promotions
+        self._offered, self._refused, self._sent = {}, {}, {}
+        self._promotions.end_session()
+        self._releases.end_session()
         return actions
 
     def _after_work_stopped(self) -> list[Action]:
         """Closes or reopens the session, which has to wait until all work has stopped."""
-        if self.stopping:
-            return []
-        actions: list[Action] = []
-        if self._refused_session is not None:
-            actions.append(SendClose(self._refused_session))
-            self._refused_session = None
-        if self._leaving:
-            if self.session is not None and not self._closing:
-                self._closing = True
-                actions.append(SendClose(self.session))
-        elif self._reopen is not None:
-            actions.append(Reopen(self._reopen))
-            self._reopen = None
-        return actions
+        return [] if self.stopping else self._ending.work_stopped(self.session)

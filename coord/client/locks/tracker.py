@@ -8,7 +8,8 @@ the renewed lease.
 from collections.abc import Mapping
 from typing import Any
 
-from coord.client.lease.tracker import Action, LeaseTracker
+from coord.client.lease.actions import Action
+from coord.client.lease.tracker import LeaseTracker
 from coord.interfaces import MemberMs
 
 OUTAGE_CAUSES = ("expired", "restored", "ended", "unknown")

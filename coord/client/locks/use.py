@@ -297,10 +297,10 @@ class LockUse:
             return bool(member.terms()) or tracker.is_lock or full
 
         def answered() -> bool:
-            return tracker.paused is not None and member.lease_left_ms() > 0
+            return tracker.notices.paused is not None and member.lease_left_ms() > 0
 
         if await until(answered, timeout_ms):
-            explained = runner.listed_slots and not tracker.paused
+            explained = runner.listed_slots and not tracker.notices.paused
             await until(decided, timeout_ms if explained else UNEXPLAINED_MS)
 
     def _missing_error(self) -> NotFound:

@@ -12,8 +12,9 @@ from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.messages import request_to_proto
 from coord.client.failsafe.tracker import AskPromise, FailsafeListener, Peer
+from coord.client.lease.actions import Action
 from coord.client.lease.handoff import HandoffTracker
-from coord.client.lease.tracker import Action, LeaseTracker
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member.registration import Registration
 from coord.client.transport.failsafe_links import FailsafeLinks
 from coord.client.transport.stream import StreamFactory

@@ -49,7 +49,7 @@ class HangTimer:
             self._give_up(silent_ms)
 
     def _give_up(self, silent_ms: int) -> None:
-        runner, grant, paused = self._runner, self._grant, self._runner.tracker.paused
+        runner, grant, paused = self._runner, self._grant, self._runner.tracker.notices.paused
         reason = f"the work hung: no call of still_working() within {self._timeout_ms} ms"
         if not paused or not self._logged:
             log.error(

@@ -5,7 +5,8 @@ from functools import partial
 from itertools import groupby
 
 from coord.api.v1 import member_pb2
-from coord.client.lease.tracker import LeaseTracker, SendClose, SendReleased
+from coord.client.lease.actions import SendClose, SendReleased
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.hedged_streams import HedgedStreams
 from coord.interfaces import Clock, MemberMs
@@ -55,7 +56,8 @@ class ReleaseSender:
     def _send_batch(self) -> None:
         self._timer, self._sent_ms = None, self._clock.member_ms()
         released, self.queued = self.queued, []
-        unrenewed_ms = partial(self._tracker.unrenewed_ms, self._sent_ms)
+        expiry, valid_ms = self._tracker.expiry, self._tracker.valid_ms
+        unrenewed_ms = partial(expiry.unrenewed_ms, self._sent_ms, valid_ms=valid_ms)
         for (session, stepping_down, age_ms), batch in groupby(
             released, lambda one: (one.session, one.stepping_down, unrenewed_ms(one.slot, one.term))
         ):

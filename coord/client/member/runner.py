@@ -23,12 +23,9 @@ from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.interruptions.blocked_loop import ThreadRenewer
 from coord.client.interruptions.pauses import PauseMonitor
 from coord.client.interruptions.stalls import StallMonitor
-from coord.client.lease.handoff import HandoffTracker
-from coord.client.lease.ownership import Ownership
-from coord.client.lease.tracker import (
+from coord.client.lease.actions import (
     Action,
     Demote,
-    LeaseTracker,
     LogWarning,
     Promote,
     Refuse,
@@ -38,6 +35,9 @@ from coord.client.lease.tracker import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.lease.handoff import HandoffTracker
+from coord.client.lease.ownership import Ownership
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill
 from coord.client.member.backoff import PromotionBackoff
 from coord.client.member.connection import ConnectionMonitor
@@ -215,7 +215,7 @@ class SessionRunner:
     def set_report(self, report: member_pb2.Beat) -> None:
         """Sets the health, detail and progress that each heartbeat carries."""
         self._report = report
-        self.tracker.report_failed(report.health == HEALTH["failed"])
+        self.tracker.serving.report_failed(report.health == HEALTH["failed"])
 
     # Lifecycle.
 
@@ -330,7 +330,7 @@ class SessionRunner:
 
     def _explain_lost_lease(self, slot: int, term: int) -> None:
         """All slots are lost together, so only the first demotion leads to a report."""
-        if (ended_ms := self.tracker.take_expiry()) is None:
+        if (ended_ms := self.tracker.expiry.take_expiry()) is None:
             return
         stall = self._stalls.lease_ran_out(ended_ms)
         if stall and not self._streams.overloaded:  # A report costs a call and two log entries.
@@ -486,7 +486,7 @@ class SessionRunner:
         message.detail = self.serving.qualify(message.detail)
         self.diagnostics.set_warning(self._pauses.check_clock())
         self.diagnostics.add_to(message)
-        if (status := encode_status(self.tracker.restart_status)) is not None:
+        if (status := encode_status(self.tracker.notices.restart_status)) is not None:
             message.restart.CopyFrom(member_pb2.RestartStatus(**status))
         beats = member_pb2.Beats(beats=[message])
         self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)

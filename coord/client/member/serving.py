@@ -5,7 +5,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from coord.client.lease.tracker import Action, LeaseTracker
+from coord.client.lease.actions import Action
+from coord.client.lease.tracker import LeaseTracker
 from coord.interfaces import Clock
 
 PRESUMED_MS = 10_000
@@ -43,7 +44,7 @@ class ServingReporter:
 
     def promoted(self, slot: int, term: int) -> None:
         """Call after `on_promote` was called. It may have returned already."""
-        if self._tracker.awaits_start and self._started.get(slot) != term:
+        if self._tracker.serving.awaits_start and self._started.get(slot) != term:
             self._timers[slot] = asyncio.get_running_loop().call_later(
                 PRESUMED_MS / 1000, self._presume, slot, term
             )
@@ -62,11 +63,11 @@ class ServingReporter:
     def why_not(self, detail: str) -> str:
         """For `Beat.not_serving`. `detail` is that of the member's health."""
         tracker = self._tracker
-        if tracker.not_serving:
-            return tracker.not_serving
-        if tracker.failed and (tracker.authority.terms or tracker.stopping):
+        if tracker.serving.not_serving:
+            return tracker.serving.not_serving
+        if tracker.serving.failed and (tracker.authority.terms or tracker.stopping):
             return detail or "it reports itself failed"
-        if self._timers and tracker.only_starting:
+        if self._timers and tracker.serving.are_all_starting(tracker.authority.terms):
             return "on_promote has not returned yet"
         return tracker.why_waiting()
 

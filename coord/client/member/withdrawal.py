@@ -33,9 +33,11 @@ def cannot_wait(tracker: LeaseTracker, now: MemberMs) -> str:
     lease = tracker.lease()
     if lease is None or lease.ends_ms - now <= lease.length_ms // 3:
         return "the lease was not renewed in time, and the member must stop before it ends"
-    if tracker.failed:
+    if tracker.serving.failed:
         return "the member has failed"
-    return tracker.not_serving and f"the member does not serve: {tracker.not_serving}"
+    return (
+        tracker.serving.not_serving and f"the member does not serve: {tracker.serving.not_serving}"
+    )
 
 
 class Withdrawal:

@@ -5,7 +5,6 @@ import socket
 import ssl
 from asyncio.tasks import create_task
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -15,6 +14,7 @@ import grpc.aio
 from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
 from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.handoff import Endpoint
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
 from coord.client.transport.channel import OPTIONS, open_channel, with_longer_timeouts
@@ -54,25 +54,6 @@ CHANNEL_OPTIONS: Final = dict(OPTIONS) | {
     "grpc.enable_http_proxy": 0,
     "grpc.ssl_target_name_override": certificate.SERVER_NAME,
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Endpoint:
-    """What another process needs to answer in this one's place, with no node to register at."""
-
-    key: str = field(repr=False)
-    """In PEM."""
-    certificate: str
-    """DER, in hex."""
-    host: str
-    listen_host: str
-    listen_port: int
-    port: int = 0
-    """The advertised port; 0 if it is `listen_port`."""
-    options: str = ""
-    """The options that gave these addresses. A process with other options chooses again."""
-    random_incarnation: str = ""
-    """The incarnation, if the kernel could not give one."""
 
 
 class FailsafeLinks(Protocol):

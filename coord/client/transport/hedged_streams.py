@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from coord.api.v1 import member_pb2
-from coord.client.transport import hedging
+from coord.client.lease.records import Lease
 from coord.client.transport.path_search import NEVER_MS, PathSearch
 from coord.client.transport.paths import Paths, StreamPath
 from coord.client.transport.stream import SessionStream, StreamFactory
@@ -32,7 +32,7 @@ class HedgedStreams:
         on_connected: Callable[[], None],
         on_error: Callable[[CoordError], None],
         on_hedge: Callable[[], None],
-        lease: Callable[[], hedging.Lease | None],
+        lease: Callable[[], Lease | None],
     ) -> None:
         """`on_connected` is called for each new main stream, to resend unanswered requests.
         `on_hedge` must send a heartbeat with `hedge`."""

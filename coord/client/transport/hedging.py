@@ -12,7 +12,8 @@ three nodes, and the last acknowledged heartbeat sent at 0 s:
 """
 
 from collections.abc import Hashable
-from typing import NamedTuple
+
+from coord.client.lease.records import Lease
 
 ATTEMPTS_MIN = 3
 SINGLE_ADDRESS_ATTEMPTS = 4
@@ -58,16 +59,6 @@ class Unanswered:
             elif other == endpoint and is_new == new and not (room := room - 1):
                 return True
         return False
-
-
-class Lease(NamedTuple):
-    """A member's lease from the coordinator. Times are in ms on the member's clock."""
-
-    ends_ms: int
-    length_ms: int
-    heartbeat_ms: int
-    failsafe: bool
-    """In failsafe mode, a member has one more lease to reconnect after an outage of any length."""
 
 
 def first_attempt_ms(lease: Lease, sent_ms: int, endpoints: int) -> int:

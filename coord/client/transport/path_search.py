@@ -10,6 +10,7 @@ hedging slowed busy nodes so much that thousands of members lost their leases.
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 
+from coord.client.lease.records import Lease
 from coord.client.transport import hedging
 from coord.client.transport.paths import Paths, StreamPath
 from coord.client.transport.stream import SessionStream, StreamFactory
@@ -33,7 +34,7 @@ class PathSearch:
         self,
         pool: StreamFactory,
         paths: Paths,
-        lease: Callable[[], hedging.Lease | None],
+        lease: Callable[[], Lease | None],
         on_hedge: Callable[[], None],
     ) -> None:
         self._pool = pool
@@ -76,7 +77,7 @@ class PathSearch:
         if self.attempts and main and lease and now < lease.ends_ms and self._untried(main):
             self._schedule(now, lease)
 
-    def _schedule(self, at_ms: int, lease: hedging.Lease) -> None:
+    def _schedule(self, at_ms: int, lease: Lease) -> None:
         if self._timer is not None:
             self._timer.cancel()
         now = self._now()
@@ -100,7 +101,7 @@ class PathSearch:
         self._schedule(hedging.next_attempt_ms(lease, now, self.attempts, endpoints), lease)
         self._on_hedge()
 
-    def _patience_ms(self, lease: hedging.Lease, now: int, late_ms: int) -> int:
+    def _patience_ms(self, lease: Lease, now: int, late_ms: int) -> int:
         """How much longer to wait before the next attempt."""
         if now < self._recovering_until_ms:
             return self._recovering_until_ms - now

@@ -35,7 +35,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
             tracker, owned = runner.tracker, {0: before["term"], 1: 99}
             runner._run_actions(tracker.roles(clock.member_ms(), tracker.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
-            await eventually(lambda: 1 in tracker._releases)
+            await eventually(lambda: tracker._releases.term(1))
             after = agent.status()
             assert (after["role"], after["slot"], after["pid"]) == ("primary", 0, before["pid"])
         finally:

@@ -9,7 +9,8 @@ import pytest
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.supervisor.settings import Rules
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
-from coord.client.lease.tracker import LeaseTracker, SendHeartbeat
+from coord.client.lease.actions import SendHeartbeat
+from coord.client.lease.tracker import LeaseTracker
 from tests.support.client.failsafe import OWN, TERM, VIEW, B
 from tests.support.client.trackers import S1
 

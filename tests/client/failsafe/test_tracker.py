@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
+from coord.client.lease.actions import Demote, Promote, SendHeartbeat
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
-from coord.client.lease.tracker import Demote, Promote, SendHeartbeat
 from tests.support.client.failsafe import AFTER_EXPIRY, OWN, TERM, VIEW, B, C, Member
 from tests.support.client.trackers import S1, S2, open_session, sequence
 

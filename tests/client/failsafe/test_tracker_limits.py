@@ -10,7 +10,7 @@ from coord.client.failsafe.tracker import (
     LeaseFacts,
     SendFailsafeReport,
 )
-from coord.client.lease.tracker import WarnAtRisk
+from coord.client.lease.actions import WarnAtRisk
 from tests.support.client.failsafe import AFTER_EXPIRY, OWN, TERM, VIEW, B, C, Member
 from tests.support.client.trackers import S1, S2
 

@@ -9,7 +9,7 @@ import pytest
 
 from coord.client.callbacks import exiting, processes
 from coord.client.interruptions.blocked_loop import _LoopWatch
-from coord.client.lease.tracker import Demote, WarnAtRisk
+from coord.client.lease.actions import Demote, WarnAtRisk
 from coord.client.runtime.lateness import LatenessMeter
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 from tests.support.clocks import SharedClock

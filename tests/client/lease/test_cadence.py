@@ -2,8 +2,9 @@
 
 import pytest
 
+from coord.client.lease.actions import SendHeartbeat
 from coord.client.lease.cadence import heartbeat_wait_ms
-from coord.client.lease.tracker import LeaseTracker, SendHeartbeat
+from coord.client.lease.tracker import LeaseTracker
 
 
 @pytest.mark.parametrize("interval_ms", [1, 25, 333, 1000, 3333, 20_000])

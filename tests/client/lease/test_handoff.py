@@ -2,8 +2,9 @@
 
 import json
 
+from coord.client.lease.actions import Demote, Promote, SendHeartbeat, SendReleased
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
-from coord.client.lease.tracker import Demote, LeaseTracker, Promote, SendHeartbeat, SendReleased
+from coord.client.lease.tracker import LeaseTracker
 from tests.support.client.trackers import S1, only, open_session, sequence
 
 

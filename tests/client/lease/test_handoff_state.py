@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from coord.client.failsafe.handoff import FailsafeHandoff
+from coord.client.lease.actions import Promote, SendHeartbeat
 from coord.client.lease.handoff import SEQUENCES_PER_ERA, HandoffTracker, SessionHandoff
-from coord.client.lease.tracker import Promote, SendHeartbeat
 from tests.support.client.failsafe import VIEW
 from tests.support.client.trackers import S1, S2, open_session
 

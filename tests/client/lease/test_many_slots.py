@@ -5,7 +5,7 @@ import time
 import pytest
 
 import coord
-from coord.client.lease.tracker import Action, Promote, SendHeartbeat, SendReleased
+from coord.client.lease.actions import Action, Promote, SendHeartbeat, SendReleased
 from coord.client.member.releases import RELEASE_BATCH_MS, RELEASED_MAX
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.client.trackers import S1, only, standby

@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.client.lease import tracker as session
-from coord.client.lease.tracker import (
+from coord.client.lease import tracker as rules
+from coord.client.lease.actions import (
     Action,
     Demote,
     Promote,
@@ -244,7 +244,7 @@ class Simulation:
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**64))
 def test_there_are_never_two_primaries(seed: int) -> None:
-    Simulation(session.LeaseTracker, seed).run()
+    Simulation(rules.LeaseTracker, seed).run()
 
 
 MUTANTS = {
@@ -265,29 +265,27 @@ MUTANTS = {
         "",
     ),
     "a slot is accepted only while the lease is valid": (
-        "if self._deadline - now <= self.lease_ms // 3:",
+        "if now >= at_risk_from(self._deadline, self.lease_ms):",
         "if False:",
     ),
     "opening a session starts no lease": (
-        "self._reopen = None\n        self._heartbeat_at =",
-        "self._deadline = holder_deadline_ms(now, lease_ms, drift_ppm); self._heartbeat_at =",
+        "self._opened_at = now",
+        "self._deadline = holder_deadline_ms(now, lease_ms, drift_ppm); self._opened_at = now",
     ),
     "an expired term stays lost after a late ack": (
-        "if self.authority.terms and now >= self.authority.until_ms:",
+        "if self._terms and now >= self.authority.until_ms:",
         "if False:",
     ),
 }
-"""Safeguard -> (its code in session.py, the replacement that removes it)."""
+"""Safeguard -> (its code in tracker.py, the replacement that removes it)."""
 
 
 def tracker_without(safeguard: str) -> Callable[[], Any]:
-    source = Path(session.__file__).read_text()
+    source = Path(rules.__file__).read_text()
     code, replacement = MUTANTS[safeguard]
-    assert source.count(code) == 1, f"expected exactly once in session.py: {code}"
-    mutant = types.ModuleType(session.__name__)
+    assert source.count(code) == 1, f"expected exactly once in tracker.py: {code}"
+    mutant = types.ModuleType(rules.__name__)
     exec(compile(source.replace(code, replacement), "mutant", "exec"), mutant.__dict__)
-    # The simulation matches on the real action classes.
-    vars(mutant).update({action.__name__: action for action in get_args(Action)})
     tracker: Callable[[], Any] = mutant.LeaseTracker
     return tracker
 

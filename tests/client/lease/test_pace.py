@@ -2,7 +2,8 @@
 
 import pytest
 
-from coord.client.lease.tracker import Demote, LeaseTracker, SendHeartbeat, SendReleased
+from coord.client.lease.actions import Demote, SendHeartbeat, SendReleased
+from coord.client.lease.tracker import LeaseTracker
 from tests.support.client.trackers import S1, only, primary, sequence, standby
 
 RESERVE_MS = 1150

@@ -4,11 +4,8 @@ The lease is 3000 ms with 1 % drift, so it lasts 2970 ms from when an acknowledg
 sent.
 """
 
-from coord.client.lease.tracker import (
-    REMEMBERED_HEARTBEATS,
-    STOP_TIMEOUT_MS,
+from coord.client.lease.actions import (
     Demote,
-    LeaseTracker,
     LogWarning,
     Promote,
     Reopen,
@@ -17,6 +14,7 @@ from coord.client.lease.tracker import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.lease.tracker import REMEMBERED_HEARTBEATS, STOP_TIMEOUT_MS, LeaseTracker
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 # ---- the lease ----
@@ -55,8 +53,11 @@ def test_only_a_term_that_lacked_a_renewal_is_released_as_such() -> None:
         tracker = primary(0)
         tracker.add_stop_margin(lambda margin_ms=margin_ms: margin_ms)
         (lost,) = only(Demote, tracker.step_down(at_ms, 0))
-        assert tracker.unrenewed_ms(4000, 0, lost.term) == expected_ms
-        assert tracker.unrenewed_ms(4000, 0, lost.term + 1) == 0
+        assert (
+            tracker.expiry.unrenewed_ms(4000, 0, lost.term, valid_ms=tracker.valid_ms)
+            == expected_ms
+        )
+        assert tracker.expiry.unrenewed_ms(4000, 0, lost.term + 1, valid_ms=tracker.valid_ms) == 0
 
 
 def test_an_older_heartbeats_late_ack_shortens_nothing() -> None:

@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from coord.client.lease.handoff import HandoffTracker
+from coord.compat import LeaseTrackerAliases
 
 PACKAGE = Path(__file__).parents[3] / "coord"
 EXEMPT = ("client/lease/tracker.py", "client/lease/handoff.py", "sim/mutants/")
 """The class, its subclass, and the code that breaks them on purpose."""
-FIELDS = set(vars(HandoffTracker(print)))
+FIELDS = {*vars(HandoffTracker(print)), *vars(LeaseTrackerAliases)}
 CONTAINER_CHANGES = {*dir(list), *dir(dict), *dir(set)} - {
     *dir(tuple),
     *dir(frozenset),
@@ -77,7 +78,7 @@ def test_no_other_module_assigns_to_a_tracker():
 @pytest.mark.parametrize(
     "source",
     [
-        "old, self._tracker.failed = self._tracker.failed, True",
+        "old, self._tracker.serving.failed = self._tracker.serving.failed, True",
         "def f(lease: LeaseTracker | None): self._lease = lease; self._lease.lease_ms += 1",
         "rules = LeaseTracker(); del rules.authority.terms[0]",
         "now, mode = 0, runner.tracker.failsafe; mode.view = None",

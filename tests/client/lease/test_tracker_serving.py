@@ -1,10 +1,7 @@
 """When the lease tracker reports a term as taken, and how it gives back grants that it refuses."""
 
-from coord.client.lease.handoff import HandoffTracker
-from coord.client.lease.tracker import (
-    URGENT_MS,
+from coord.client.lease.actions import (
     Demote,
-    LeaseTracker,
     Promote,
     Refuse,
     Reopen,
@@ -12,6 +9,9 @@ from coord.client.lease.tracker import (
     SendHeartbeat,
     SendReleased,
 )
+from coord.client.lease.handoff import HandoffTracker
+from coord.client.lease.schedule import URGENT_MS
+from coord.client.lease.tracker import LeaseTracker
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 
@@ -31,7 +31,7 @@ def rejoined(*, stopped=True):
 
 def test_a_term_is_taken_at_once_when_the_work_has_started_and_not_before():
     tracker = standby()
-    tracker.awaits_start = True
+    tracker.serving.awaits_start = True
     assert tracker.roles(0, S1, 10, {0: 7}) == [Promote(0, 7)]
     assert taken(tracker.tick(1000)) == [()]
     assert not tracker.started(1001, [(0, 6)])
@@ -40,16 +40,16 @@ def test_a_term_is_taken_at_once_when_the_work_has_started_and_not_before():
 
 def test_a_term_is_held_back_while_the_member_cannot_serve():
     tracker = standby()
-    tracker.report_not_serving("starting")
+    tracker.serving.report_not_serving("starting")
     assert tracker.roles(0, S1, 10, {0: 7}) == [Promote(0, 7)]
     assert taken(tracker.tick(1000)) == [()]
-    tracker.report_not_serving("")
+    tracker.serving.report_not_serving("")
     assert taken(tracker.tick(1001)) == [((0, 7),)]
 
 
 def test_slots_that_do_not_start_hold_up_no_others_and_are_reported_in_batches():
     tracker = LeaseTracker(unconfirmed_max=2)
-    tracker.awaits_start = True
+    tracker.serving.awaits_start = True
     tracker.acked(0, S1, sequence(open_session(tracker, 0)))
     owned = {slot: slot + 1 for slot in range(6)}
 
@@ -70,12 +70,12 @@ def test_slots_that_do_not_start_hold_up_no_others_and_are_reported_in_batches()
 def test_the_next_agent_reports_an_inherited_term_only_when_the_program_serves():
     published = []
     first = HandoffTracker(published.append)
-    first.awaits_start = True
+    first.serving.awaits_start = True
     first.acked(0, S1, sequence(open_session(first, 0)))
     first.roles(0, S1, 10, {0: 7})
     assert published[-1].unconfirmed == ((0, 7),)  # An agent of an earlier release confirms it.
     second = HandoffTracker(published.append, published[-1], 2970)
-    second.awaits_start = True
+    second.serving.awaits_start = True
     assert taken(second.resume(100)) == [()]
     assert taken(second.started(110, [(0, 7)])) == [((0, 7),)]
 

@@ -3,12 +3,9 @@
 import pytest
 
 from coord.client.failsafe.tracker import FailsafeListener, Peer
-from coord.client.lease import tracker as session
-from coord.client.lease.tracker import (
-    STOP_TIMEOUT_MS,
-    URGENT_MS,
+from coord.client.lease import releases
+from coord.client.lease.actions import (
     Demote,
-    LeaseTracker,
     Promote,
     Reopen,
     SendClose,
@@ -16,6 +13,8 @@ from coord.client.lease.tracker import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.lease.schedule import URGENT_MS
+from coord.client.lease.tracker import STOP_TIMEOUT_MS, LeaseTracker
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 LISTENER = FailsafeListener("own", "own:1", b"own")
@@ -40,7 +39,7 @@ EVENTS = {
 def test_every_event_ends_an_expired_term_first_and_then_does_what_is_due(event):
     tracker = primary()
     demote, heartbeat = EVENTS[event](tracker, 2970)
-    assert [tracker.take_expiry(), tracker.take_expiry()] == [2970, None]
+    assert [tracker.expiry.take_expiry(), tracker.expiry.take_expiry()] == [2970, None]
     assert demote == Demote(0, 7, "the lease ran out: no heartbeat was acknowledged in time")
     assert heartbeat == SendHeartbeat(S1, 3, (), False)
     assert tracker.stopped(2971, 0, 7) == [SendReleased(S1, 0, 7, False)]
@@ -64,7 +63,7 @@ def test_a_demotion_states_its_cause(event, why):
     demote, *_ = event(tracker, 1501)
     assert (tracker.is_primary(0, 1501), list(tracker.stopping)) == (False, [0])
     assert (demote.term, why in demote.why) == (7, True)
-    assert tracker.take_expiry() is None
+    assert tracker.expiry.take_expiry() is None
 
 
 def test_an_unanswered_primary_warns_and_stops_on_time():
@@ -147,7 +146,7 @@ def test_an_outdated_term_does_not_hide_the_other_slots():
 def test_releases_are_repeated_once_per_interval_and_sparingly_without_a_lease(
     monkeypatch, now, count
 ):
-    monkeypatch.setattr(session, "REPEATED_MAX", 2)
+    monkeypatch.setattr(releases, "REPEATED_MAX", 2)
     tracker = standby()
     for slot in range(3):
         tracker.release_requested(0, S1, slot, 7, 500, "")
@@ -213,10 +212,10 @@ def test_heartbeats_are_aligned_to_the_wall_clock():
 
 def test_the_timeouts_follow_the_roles_that_have_them():
     tracker = LeaseTracker()
-    assert tracker.timeout_factor == 1
+    assert tracker.notices.timeout_factor == 1
     for given, expected in (((500, 1.5), (500, 1.5)), ((None, 0), (500, 1))):
         tracker.set_timeouts(*given)
-        assert (tracker.release_timeout_ms, tracker.timeout_factor) == expected
+        assert (tracker.release_timeout_ms, tracker.notices.timeout_factor) == expected
 
 
 def test_a_stop_margin_counts_until_it_is_removed():
@@ -229,10 +228,10 @@ def test_a_stop_margin_counts_until_it_is_removed():
 
 def test_a_failed_member_confirms_no_term_and_still_reports_its_restart():
     tracker, status = standby(), object()
-    tracker.report_failed(True)
-    tracker.report_restart(status)
+    tracker.serving.report_failed(True)
+    tracker.notices.report_restart(status)
     (heartbeat,) = only(SendHeartbeat, tracker.roles(1000, S1, 10, {0: 7}))
-    assert (heartbeat.taken, tracker.restart_status) == ((), status)
+    assert (heartbeat.taken, tracker.notices.restart_status) == ((), status)
 
 
 def test_the_release_of_one_slot_does_not_hide_the_expiry_of_another():
@@ -245,4 +244,4 @@ def test_the_release_of_one_slot_does_not_hide_the_expiry_of_another():
 def test_a_tracker_takes_the_clock_and_the_setting_of_its_runner():
     tracker = standby(0)
     tracker.attach(lambda: 5, awaits_start=True)
-    assert (tracker.failsafe.node_ms(), tracker.awaits_start) == (5, True)
+    assert (tracker.failsafe.node_ms(), tracker.serving.awaits_start) == (5, True)

@@ -93,7 +93,7 @@ def test_a_session_that_expires_early_is_replaced_too():
 def test_it_takes_note_of_all_that_comes_with_the_roles():
     tracker = holder()
     tracker.roles(100, S1, 11, {0: 7}, None, True, restart=(notice := object()))
-    assert (tracker.paused, tracker.restart_notice) == (True, notice)
+    assert (tracker.notices.paused, tracker.notices.restart_notice) == (True, notice)
 
 
 def test_only_a_lock_may_keep_its_slot():

@@ -7,13 +7,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from coord.api.v1.failsafe_pb2 import FailsafeRoles
-from coord.client.failsafe.handoff import FailsafeHandoff
+from coord.client.failsafe.handoff import Endpoint, FailsafeHandoff
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.messages import view_from_proto
 from coord.client.failsafe.tracker import AskPromise
 from coord.client.lease.handoff import HandoffTracker
 from coord.client.member import failsafe_runner as runner
-from coord.client.transport.failsafe_links import Endpoint
 from coord.errors import Unavailable
 from coord.system import SystemRandomSource
 from tests.support.client.failsafe import AFTER_EXPIRY, OWN, TERM, VIEW, B

@@ -116,7 +116,7 @@ async def test_work_goes_on_while_the_group_is_paused(caplog, monkeypatch):
     async with running(lambda grant: wait_for_ever()) as member:
         with monkeypatch.context() as paused:
             always = property(lambda _: True, lambda *_: None)
-            paused.setattr(type(member._runner.tracker), "paused", always, raising=False)
+            paused.setattr(type(member._runner.tracker.notices), "paused", always, raising=False)
             await member.promote()
             await eventually(lambda: "while the group is paused" in caplog.text)
             assert member.is_primary()

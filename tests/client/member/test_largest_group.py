@@ -4,13 +4,9 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2
-from coord.client.lease.tracker import (
-    UNCONFIRMED_MAX,
-    LeaseTracker,
-    Promote,
-    SendHeartbeat,
-    SendReleased,
-)
+from coord.client.lease.actions import Promote, SendHeartbeat, SendReleased
+from coord.client.lease.promotions import UNCONFIRMED_MAX
+from coord.client.lease.tracker import LeaseTracker
 from coord.core.spec import SLOTS_MAX
 from tests.support.client.fake_cluster import FakeCluster
 

@@ -55,7 +55,7 @@ async def test_the_wait_ends(answer, lease_ms, end_ms, warning, monkeypatch, cap
         await eventually(lambda: stopping[-1])
         await eventually(lambda: warning in caplog.text)
 
-        tracker.not_serving, now_ms = "its standby is stalled", 0
+        tracker.serving.not_serving, now_ms = "its standby is stalled", 0
         await withdrawal.run(lambda: True)
         await eventually(lambda: "its standby is stalled" in caplog.text)
         assert caplog.text.count("may cut") == 1 + bool(warning)

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.api.v1 import member_pb2
+from coord.client.lease.records import Lease
 from coord.client.transport import hedged_streams, path_search
 from coord.client.transport.endpoints import PREFERRED_RETRY_MS, Endpoints
 from coord.client.transport.hedged_streams import HedgedStreams
@@ -13,7 +14,6 @@ from coord.client.transport.hedging import (
     SPARE_IDLE_MS,
     UNANSWERED_MAX,
     UNANSWERED_NEW_MAX,
-    Lease,
     Unanswered,
 )
 from tests.support.randomness import FixedRandom

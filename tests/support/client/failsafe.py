@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from coord.client.failsafe.tracker import AskPromise, FailsafeListener, FailsafeView, Peer
-from coord.client.lease.tracker import LeaseTracker, SendHeartbeat
+from coord.client.lease.actions import SendHeartbeat
+from coord.client.lease.tracker import LeaseTracker
 from tests.support.client.trackers import S1, only, open_session
 
 OWN = FailsafeListener("own", "own:1", b"own")

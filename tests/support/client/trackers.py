@@ -7,7 +7,8 @@ sent.
 from collections.abc import Sequence
 from typing import TypeVar
 
-from coord.client.lease.tracker import Action, LeaseTracker, SendHeartbeat
+from coord.client.lease.actions import Action, SendHeartbeat
+from coord.client.lease.tracker import LeaseTracker
 
 S1, S2 = b"session-1", b"session-2"
 Kind = TypeVar("Kind", bound=Action)

@@ -9,9 +9,10 @@ from functools import partial
 from typing import Protocol
 
 from coord.api.v1 import failsafe_pb2
+from coord.client.failsafe.handoff import Endpoint
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
-from coord.client.transport.failsafe_links import AnswerPromise, Endpoint
+from coord.client.transport.failsafe_links import AnswerPromise
 from coord.errors import Unavailable
 from coord.net.addresses import split_host_port
 from tools.sim.env.clock import MS, World

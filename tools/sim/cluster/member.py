@@ -7,7 +7,8 @@ from typing import Any, Protocol
 
 from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.aio import Member
-from coord.client.lease.tracker import Authority, LeaseTracker
+from coord.client.lease.records import Authority
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.opening import request_lock
 from coord.client.locks.tracker import LockTracker
 from coord.client.records import Grant, Health

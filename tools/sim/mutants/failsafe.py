@@ -11,7 +11,8 @@ from typing import Any
 from coord.client.failsafe import tracker
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
 from coord.client.lease.handoff import HandoffTracker
-from coord.client.lease.tracker import Authority, LeaseTracker
+from coord.client.lease.records import Authority
+from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import registration
 from coord.client.member.failsafe_runner import FailsafeRunner
 from coord.client.member.registration import Registration

@@ -12,7 +12,7 @@ from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor.actions import Stopped
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.witness import registry
-from coord.client.lease.tracker import Demote
+from coord.client.lease.actions import Demote
 from coord.client.member import joining, runner
 from coord.client.member.runner import SessionRunner
 from tools.sim.cluster.guardian import SimGuardian

@@ -4,7 +4,7 @@ import itertools
 from dataclasses import replace
 from typing import Any
 
-from coord.client.lease import tracker as session
+from coord.client.lease import tracker
 from coord.client.lease.tracker import LeaseTracker
 from coord.core import leases
 from coord.interfaces import MemberMs
@@ -56,7 +56,7 @@ def lease_from_opening(patches: Patches) -> None:
     "members stop earlier, and nodes wait longer, than the lease", faults=MEMBERS, drift_ppm=50_000
 )
 def no_drift_margins(patches: Patches) -> None:
-    patches.replace(session, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
+    patches.replace(tracker, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
     patches.replace(leases, "expiry_wait_ms", lambda ttl_ms, _: ttl_ms)
 
 

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from coord.client.lease.records import Lease
 from coord.client.transport import hedging
 from coord.engine import window
 from coord.engine.raft import snapshot_transfer
@@ -64,7 +65,7 @@ def transfer_restarts(patches: Patches) -> None:
 
 @mutant("a member tries every node within its lease", troubles=("frozen",), nodes=5)
 def two_nodes_tried(patches: Patches) -> None:
-    def next_attempt_ms(original: Original, lease: hedging.Lease, *args: Any) -> Any:
+    def next_attempt_ms(original: Original, lease: Lease, *args: Any) -> Any:
         return max(lease.ends_ms, original(lease, *args))
 
     patches.wrap(hedging, "next_attempt_ms", next_attempt_ms)

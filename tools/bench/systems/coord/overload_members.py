@@ -24,6 +24,7 @@ import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.lease.cadence import heartbeat_wait_ms
+from coord.client.lease.records import Lease
 from coord.client.transport import hedging
 from coord.client.transport.endpoints import BACKOFF_MS
 from coord.client.transport.hedging import SPARE_IDLE_MS
@@ -243,10 +244,10 @@ class Member:
             self._latest_hedge_s = hedging.latest_start_ms(lease, first_ms) / 1000
             self._hedge_in((first_ms - now_ms) / 1000)
 
-    def _lease(self) -> hedging.Lease:
+    def _lease(self) -> Lease:
         ends_s = self._deadline_s or time.monotonic() + self._lease_s
         length_ms, heartbeat_ms = round(1000 * self._lease_s), round(1000 * self._heartbeat_s)
-        return hedging.Lease(round(1000 * ends_s), length_ms, heartbeat_ms, failsafe=False)
+        return Lease(round(1000 * ends_s), length_ms, heartbeat_ms, failsafe=False)
 
     def _hedge_in(self, wait_s: float) -> None:
         self._hedge = self._loop.call_later(wait_s, self._send_hedge, time.monotonic() + wait_s)

@@ -1,0 +1,86 @@
+"""Decides when a member sends its next heartbeat. Safety does not depend on that time."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from coord.client.lease.cadence import heartbeat_wait_ms
+from coord.client.lease.pace import Pace
+from coord.interfaces import MemberMs
+
+URGENT_MS = 50
+"""Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
+
+
+class WorkFacts(NamedTuple):
+    """What limits the delay of a heartbeat in overload."""
+
+    lease_ms: int
+    stops_at: MemberMs | None
+    """When the member has to stop its work unless the lease is renewed. None for a standby."""
+    starts_or_stops: bool
+    """Some work is about to start or is stopping, which leaves no time to spare."""
+
+
+class HeartbeatSchedule:
+    """One heartbeat per interval: sooner if there is news for the nodes, later in overload."""
+
+    def __init__(self) -> None:
+        self._due_at = MemberMs(0)
+        """When the next heartbeat is due if there is no overload."""
+        self._is_regular = False
+        """Only the interval has set `_due_at`. Overload delays no other heartbeat."""
+        self._last_at = MemberMs(0)
+        """When the current interval began."""
+        self._taken_at = MemberMs(-URGENT_MS)
+        """When a heartbeat last reported terms as taken."""
+        self._wall_offset_ms: int | None = None
+        """How far the wall clock is ahead of the member's, once known. See `cadence.py`."""
+        self._pace = Pace()
+
+    def next_at(self, work: Callable[[], WorkFacts]) -> MemberMs:
+        """`work` is called only in overload, because its cost grows with the number of slots."""
+        if not (self._pace.overloaded and self._is_regular):
+            return self._due_at
+        facts = work()
+        stops_at = self._last_at if facts.starts_or_stops else facts.stops_at
+        return max(self._due_at, self._pace.due_at(facts.lease_ms, stops_at, self._wall_offset_ms))
+
+    def set_wall_clock(self, now: MemberMs, wall_ms: int) -> None:
+        self._wall_offset_ms = wall_ms - int(now)
+
+    def set_overloaded(self, overloaded: bool, reserve_ms: int | None) -> None:
+        self._pace.overloaded, self._pace.reserve_ms = overloaded, reserve_ms
+
+    def begin_session(self, first_at: MemberMs) -> None:
+        self._pace = Pace()
+        self.send_at(first_at)
+
+    def send_at(self, at_ms: MemberMs) -> None:
+        """Moves the next heartbeat to this time, also in overload."""
+        self._due_at, self._is_regular = at_ms, False
+
+    def expedite(self, now: MemberMs) -> None:
+        """Makes the next heartbeat early, but at least URGENT_MS after the previous one."""
+        self.send_at(min(self._due_at, max(now, self._last_at + URGENT_MS)))
+
+    def expedite_taken(self, now: MemberMs) -> None:
+        """Makes it early for new terms. The first goes at once, because a failover waits for it.
+        Slots that then begin to serve within URGENT_MS share a heartbeat."""
+        self.send_at(min(self._due_at, max(now, self._taken_at + URGENT_MS)))
+
+    def sent(
+        self, now: MemberMs, interval_ms: int, *, has_taken: bool, hedge: bool
+    ) -> MemberMs | None:
+        """Begins the next interval, and returns its end. A hedge begins one only in overload."""
+        if has_taken:
+            self._taken_at = now
+        self._pace.sent(now)
+        if hedge and not self._pace.overloaded:
+            return None
+        if self._wall_offset_ms is not None:
+            interval_ms = heartbeat_wait_ms(int(now) + self._wall_offset_ms, interval_ms)
+        self._last_at, self._due_at, self._is_regular = now, now + interval_ms, True
+        return self._due_at
+
+    def acked(self, now: MemberMs, sent_at: MemberMs) -> None:
+        self._pace.answered(now, sent_at)
