@@ -5,5 +5,6 @@
 - Work: `work` is `run_while_primary`, and `hangs` its timeout. `slots` notices those that the group
   lacks, `backoff` follows a failed promotion, and `drill` crashes or freezes the process.
 - Reports to the nodes: `serving`, `diagnostics` and `losses`.
+- Failsafe mode: `failsafe_runner` asks the other members for promises, and answers them.
 - Stopping: `handover` and `withdrawal` wait for the routers, and `releases` gives slots back.
 """

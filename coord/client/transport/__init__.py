@@ -11,4 +11,5 @@ Every client uses these modules:
 A member also keeps streams open for its session. Start with `hedged_streams`, which sends and
 receives its messages. `stream` is one such stream, and `paths` holds all of a member's. While a
 heartbeat is unanswered, `path_search` tries other paths on the schedule of `hedging`.
+`failsafe_links` has its connections to the other members of its group.
 """
