@@ -25,9 +25,11 @@ def test_there_is_no_import_cycle(package):
         pytest.fail("import cycle: " + " <- ".join(error.args[1]))
 
 
-def test_the_agent_keeps_its_layers_also_for_type_checkers():
+@pytest.mark.parametrize("name", ["agent-layers", "agent-member-layers"])
+def test_the_agent_keeps_its_layers_also_for_type_checkers(name):
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())
     contracts = {one["id"]: one for one in project["tool"]["importlinter"]["contracts"]}
-    layers = [set(layer.split(" | ")) for layer in contracts["agent-layers"]["layers"]]
+    layers = [set(layer.split(" | ")) for layer in contracts[name]["layers"]]
     graph = grimp.build_graph("coord", cache_dir=None)
-    assert not graph.find_illegal_dependencies_for_layers(layers, containers={"coord.agent"})
+    containers = set(contracts[name]["containers"])
+    assert not graph.find_illegal_dependencies_for_layers(layers, containers=containers)
