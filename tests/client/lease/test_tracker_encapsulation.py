@@ -9,8 +9,8 @@ import pytest
 from coord.client.lease.handoff import HandoffTracker
 from coord.compat import LeaseTrackerAliases
 
-PACKAGE = Path(__file__).parents[3] / "coord"
-EXEMPT = ("client/lease/tracker.py", "client/lease/handoff.py", "sim/mutants/")
+ROOT = Path(__file__).parents[3]
+EXEMPT = ("coord/client/lease/tracker.py", "coord/client/lease/handoff.py", "tools/sim/mutants/")
 """The class, its subclass, and the code that breaks them on purpose."""
 FIELDS = {*vars(HandoffTracker(print)), *vars(LeaseTrackerAliases)}
 CONTAINER_CHANGES = {*dir(list), *dir(dict), *dir(set)} - {
@@ -64,7 +64,8 @@ def changes(source):
 
 @pytest.mark.slow
 def test_no_other_module_assigns_to_a_tracker():
-    sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
+    paths = [*(ROOT / "coord").rglob("*.py"), *(ROOT / "tools/sim").rglob("*.py")]
+    sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
     found = [
         f"{name}:{line}"
         for name, source in sources.items()
