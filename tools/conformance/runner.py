@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tools.conformance.clients import BadExecutable, Client
 from tools.conformance.judge import Outcome, judge
-from tools.conformance.nodes import Nodes
+from tools.conformance.nodes import Nodes, administer
 from tools.conformance.scenarios import SCENARIOS, Scenario, join_at
 from tools.conformance.trial import Abandoned, Trial
 
@@ -81,6 +81,8 @@ class Runner:
             for trial in await _step(scenario.run, going):
                 trial.outcome.complete = True
         for trial in trials:
+            # Hundreds of groups without a primary would slow down the nodes' status.
+            await administer(cluster, "DeleteGroup", name=trial.folder.name)
             records = [member.record for member in trial.members]
             judge(records, trial.outcome, scenario.late_job, scenario.late_stop)
             took, limit = trial.outcome.failover_ms, lease + FAILOVER_SLACK_MS
