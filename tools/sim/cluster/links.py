@@ -54,7 +54,7 @@ class SimIncarnation(FailsafeIncarnation):
 
 
 class SimLinks:
-    """Implements `client.failsafe.links.FailsafeLinks`."""
+    """Implements `client.transport.failsafe_links.FailsafeLinks`."""
 
     def __init__(self, owner: LinksOwner, group: str, member: str, answer: AnswerPromise) -> None:
         self._owner = owner
