@@ -601,7 +601,9 @@ class Supervisor:
 
     def _note_ready(self) -> None:
         attempt = self._attempt
-        if attempt and attempt.phase == Phase.STARTING and not self._pending_checks():
+        if attempt is None or not attempt.spawned:
+            return  # A host check can pass before there is a process.
+        if attempt.phase == Phase.STARTING and not self._pending_checks():
             attempt.phase, self._restart_reason = Phase.READY, ""
             if attempt.launch == Launch.OVERDUE:
                 attempt.launch = Launch.SPAWNED

@@ -67,8 +67,7 @@ class Launch(Enum):
     """
 
     PREPARING = auto()
-    """No process is known yet. A driver may take hours to copy data, so no timeout applies. A
-    program without checks of its own can be READY already, if a host check has passed."""
+    """No process is known yet. A driver may take hours to copy data, so no timeout applies."""
     SPAWNED = auto()
     """The process has been started."""
     OVERDUE = auto()

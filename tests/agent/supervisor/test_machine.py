@@ -97,6 +97,14 @@ def resumed(harness: Harness) -> Supervisor:
     return successor
 
 
+def test_a_host_check_does_not_promote_a_program_that_has_not_started() -> None:
+    harness = Harness(role_changes=frozenset(RoleChange), checks={"ping": CheckRule(host=True)})
+    harness.renew()
+    harness.do("promoted", FIRST)
+    assert harness.do("checked", "ping", True) == []
+    assert harness.do("started") == [ChangeRole(RoleChange.PROMOTE, FIRST)]
+
+
 def test_the_next_agent_takes_over_without_any_action() -> None:
     harness = primary(
         role_changes=frozenset(RoleChange), checks={"http": CheckRule()}, always=False
