@@ -64,8 +64,8 @@ type Client struct {
 	credentials atomic.Pointer[credentials] // The last usable ones.
 	reloads     chan chan struct{}
 	logs        chan func()
-	preferred   atomic.Int64 // The index of the endpoint that answered last.
-	surveying   atomic.Bool
+	preferred   atomic.Int64  // The index of the endpoint at which new calls begin.
+	surveying   chan struct{} // Full while a survey runs.
 
 	accepting, alive    context.Context // Close ends the first, waits for calls, and ends the second.
 	stopCalls, shutDown context.CancelFunc
@@ -85,7 +85,7 @@ func NewClient(config Config) (_ *Client, err error) {
 	}
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	c := &Client{config: config, cluster: parseIdentity(config.Cluster), conns: map[int]*conn{},
-		reloads: make(chan chan struct{}), logs: make(chan func(), 256)}
+		reloads: make(chan chan struct{}), surveying: make(chan struct{}, 1), logs: make(chan func(), 256)}
 	if config.Cluster != "" && !(validName(c.cluster.id) && (c.cluster.uid == "" || validName(c.cluster.uid))) {
 		return nil, fmt.Errorf("coord: Cluster must be ID/UID as `coordctl status` shows it, not %q", config.Cluster)
 	}

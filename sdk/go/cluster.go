@@ -79,10 +79,9 @@ type answer struct {
 }
 
 // survey asks all endpoints for their cluster. The answers are in the order of their arrival.
-func (c *Client) survey(caller context.Context) (good, failed []answer) {
+func (c *Client) survey() (good, failed []answer) {
 	ctx, cancel := context.WithTimeoutCause(c.alive, 6*time.Second, errSilent)
 	defer cancel()
-	defer context.AfterFunc(caller, cancel)()
 	answers := make(chan answer)
 	for endpoint := range c.config.Endpoints {
 		go func() {
@@ -107,25 +106,32 @@ func (c *Client) survey(caller context.Context) (good, failed []answer) {
 	return good, failed
 }
 
-// identify waits until the client knows its cluster.
+// identify waits until the client knows its cluster. A survey outlasts its caller, because a node
+// that hangs may make it longer than any caller waits.
 func (c *Client) identify(ctx context.Context) error {
 	var f failures
-	for ctx.Err() == nil {
-		if c.identity().id != "" {
-			return nil
-		}
-		good, failed := c.survey(ctx)
-		for i, a := range good {
-			for _, b := range good[:i] {
-				if x, y := identityOf(a.header), identityOf(b.header); !x.matches(y) {
-					return fmt.Errorf("%w: %s is in %v, but %s is in %v; correct the endpoints, or set Cluster or COORD_CLUSTER",
-						errForeign, c.config.Endpoints[a.endpoint], x, c.config.Endpoints[b.endpoint], y)
+	for ctx.Err() == nil && c.identity().id == "" {
+		var failed []answer
+		done := make(chan error, 1)
+		select {
+		case c.surveying <- struct{}{}:
+			go func() {
+				defer func() { <-c.surveying }()
+				var good []answer
+				if c.identity().id == "" {
+					good, failed = c.survey()
 				}
-			}
+				done <- c.adopt(good)
+			}()
+		case <-ctx.Done():
 		}
-		if len(good) > 0 && ctx.Err() == nil {
-			c.preferred.Store(int64(good[0].endpoint))
-			return c.accept(good[0].header)
+		select {
+		case err := <-done:
+			if err != nil || c.identity().id != "" {
+				return err
+			}
+		case <-ctx.Done():
+			return f.explain(ctx)
 		}
 		for _, a := range failed {
 			if _, denied := f.add(c, a.endpoint, a.err); denied {
@@ -137,10 +143,27 @@ func (c *Client) identify(ctx context.Context) error {
 	return f.explain(ctx)
 }
 
+// adopt takes the cluster from the answers, if there are any, and fails if they disagree.
+func (c *Client) adopt(answers []answer) error {
+	if len(answers) == 0 {
+		return nil
+	}
+	for i, a := range answers {
+		for _, b := range answers[:i] {
+			if x, y := identityOf(a.header), identityOf(b.header); !x.matches(y) {
+				return fmt.Errorf("%w: %s is in %v, but %s is in %v; correct the endpoints, or set Cluster or COORD_CLUSTER",
+					errForeign, c.config.Endpoints[a.endpoint], x, c.config.Endpoints[b.endpoint], y)
+			}
+		}
+	}
+	c.preferred.Store(int64(answers[0].endpoint))
+	return c.accept(answers[0].header)
+}
+
 // followRestore moves to a cluster that was restored from the client's, once that no longer works.
 func (c *Client) followRestore() {
-	defer time.AfterFunc(time.Second, func() { c.surveying.Store(false) })
-	good, _ := c.survey(c.alive)
+	defer time.AfterFunc(time.Second, func() { <-c.surveying })
+	good, _ := c.survey()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if next := c.cluster.successor(good); next != c.cluster && c.clock.Now() >= c.leaseEnd {

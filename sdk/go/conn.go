@@ -36,11 +36,8 @@ func (c *Client) call(ctx context.Context, endpoint int, f func(context.Context,
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if err != nil && err != context.Canceled && c.conns[endpoint] == conn {
-			delete(c.conns, endpoint)
-		}
-		if conn.calls--; conn.calls == 0 && c.conns[endpoint] != conn {
-			conn.close()
+		if conn.calls--; err != nil && err != context.Canceled || c.conns[endpoint] != conn {
+			c.retire(endpoint, conn)
 		}
 	}()
 	if token := conn.credentials.token; token != "" {
@@ -49,8 +46,12 @@ func (c *Client) call(ctx context.Context, endpoint int, f func(context.Context,
 	if err = fromStatus(f(ctx, conn)); err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	if errors.Is(err, errForeign) && c.surveying.CompareAndSwap(false, true) {
-		go c.followRestore()
+	if errors.Is(err, errForeign) {
+		select {
+		case c.surveying <- struct{}{}:
+			go c.followRestore()
+		default:
+		}
 	}
 	return err
 }
@@ -62,7 +63,7 @@ func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) 
 		old.calls++
 		return old, nil
 	}
-	c.retire(endpoint)
+	c.retire(endpoint, c.conns[endpoint])
 	channel, err := grpc.NewClient("dns:///"+c.config.Endpoints[endpoint],
 		grpc.WithTransportCredentials(credentials.transport),
 		grpc.WithNoProxy(),
@@ -80,12 +81,14 @@ func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) 
 	return c.conns[endpoint], nil
 }
 
-// retire makes the next call use a new connection. The caller holds mu.
-func (c *Client) retire(endpoint int) {
-	if old := c.conns[endpoint]; old != nil && old.calls == 0 {
+// retire makes the next call use another connection than old, which may be nil. The caller holds mu.
+func (c *Client) retire(endpoint int, old *conn) {
+	if c.conns[endpoint] == old {
+		delete(c.conns, endpoint)
+	}
+	if old != nil && old.calls == 0 {
 		old.close()
 	}
-	delete(c.conns, endpoint)
 }
 
 // failures are those of one caller since a node last answered it.
@@ -115,8 +118,11 @@ func (f *failures) add(c *Client, endpoint int, err error) (pause time.Duration,
 	return pause, len(f.denied) == len(endpoints)
 }
 
-// explain returns why ctx has ended, with the last failure.
+// explain returns why ctx has ended, with the last failure, or nil if it has not.
 func (f *failures) explain(ctx context.Context) error {
+	if ctx.Err() == nil {
+		return nil
+	}
 	err := context.Cause(ctx)
 	if err != ErrClosed && !errors.Is(err, ctx.Err()) {
 		err = errors.Join(ctx.Err(), err)

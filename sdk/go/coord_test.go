@@ -20,16 +20,19 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"coord.invalid/coord/internal/lease"
 	"coord.invalid/coord/internal/pb"
 )
 
-// A node grants term 7 to every session, except in the groups "busy" and "missing". Its lease is so
-// long that no test depends on timing.
+// A node grants term 7 to every session, except in the groups "busy", "full" and "missing". Its
+// lease is so long that no test depends on timing.
 type node struct {
 	address string
+	calls   atomic.Int32
 	closes  atomic.Int32
 	revokes atomic.Bool
 	token   atomic.Value
+	hangs   atomic.Bool
 }
 
 func startNode(t *testing.T, cluster string) *node {
@@ -39,9 +42,16 @@ func startNode(t *testing.T, cluster string) *node {
 	}
 	n, header := &node{address: listener.Addr().String()}, &pb.ResponseHeader{ClusterId: cluster}
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		n.calls.Add(1)
 		n.token.Store(strings.Join(metadata.ValueFromIncomingContext(stream.Context(), "authorization"), ""))
-		if method, _ := grpc.MethodFromServerStream(stream); strings.HasSuffix(method, "ListNodes") {
+		switch method, _ := grpc.MethodFromServerStream(stream); {
+		case n.hangs.Load():
+			<-stream.Context().Done()
+			return nil
+		case strings.HasSuffix(method, "ListNodes"):
 			return stream.SendMsg(&pb.ListNodesResponse{Header: header})
+		case strings.HasSuffix(method, "Watch"):
+			return stream.SendMsg(&pb.WatchResponse{Header: header, Groups: []*pb.Group{{}}})
 		}
 		for {
 			var request pb.SessionRequest
@@ -63,6 +73,9 @@ func (n *node) answer(request *pb.SessionRequest) []*pb.SessionResponse {
 	switch open := request.GetOpen(); {
 	case open.GetGroup() == "missing":
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: open.RequestId, Reason: "NOT_FOUND"}}}}
+	case open.GetGroup() == "full":
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: open.RequestId, Reason: "TOO_MUCH",
+			Metadata: map[string]string{"group": "full"}}}}}
 	case open != nil:
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{SessionId: []byte(open.Group), Lock: true,
 			Lease: durationpb.New(time.Hour), Heartbeat: durationpb.New(50 * time.Millisecond)}}}}
@@ -104,12 +117,18 @@ func expect(t *testing.T, got, want error) {
 	}
 }
 
-func (n *node) awaitClose(t *testing.T) {
-	for began := time.Now(); n.closes.Load() == 0; time.Sleep(time.Millisecond) {
+func eventually(t *testing.T, holds func() bool) {
+	t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {
 		if time.Since(began) > time.Minute {
-			t.Fatal("the session was not closed")
+			t.Fatal("still false after a minute")
 		}
 	}
+}
+
+func (n *node) awaitClose(t *testing.T) {
+	t.Helper()
+	eventually(t, func() bool { return n.closes.Load() > 0 })
 }
 
 var (
@@ -210,6 +229,77 @@ func TestConcurrentLocksGetTheirOwnResults(t *testing.T) {
 	all.Wait()
 	client.Close()
 	expect(t, client.WithLock(t.Context(), Lock{Name: "g"}, failingJob), ErrClosed)
+}
+
+func TestCloseEndsALocksLoopOverValid(t *testing.T) {
+	n, client := setUp(t, Config{})
+	expect(t, client.WithLock(t.Context(), Lock{Name: "g"}, func(ctx context.Context, grant *Grant) error {
+		go client.Close()
+		<-ctx.Done()
+		if grant.Valid() || n.closes.Load() > 0 {
+			t.Error("the grant is valid, or was released too early")
+		}
+		return context.Cause(ctx)
+	}), ErrClosed)
+}
+
+func TestTheLimitOnTemporaryGroupsIsAnError(t *testing.T) {
+	_, client := setUp(t, Config{})
+	err := client.WithLock(t.Context(), Lock{Name: "full", Create: true, NoWait: true}, failingJob)
+	if err == nil || !strings.HasPrefix(err.Error(), "coord: TOO_MUCH") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Each call ends before the client would give up on the node.
+func TestShortCallsGetPastAHungNode(t *testing.T) {
+	for name, test := range map[string]struct {
+		cluster  string
+		timeout  time.Duration
+		succeeds func(context.Context, *Client) bool
+	}{
+		"first contact": {"", 200 * time.Millisecond, func(ctx context.Context, c *Client) bool { return c.identify(ctx) == nil }},
+		"lock": {"own", time.Second, func(ctx context.Context, c *Client) bool {
+			return c.WithLock(ctx, Lock{Name: "g"}, failingJob) == errJob
+		}},
+		"watch": {"own", time.Second, func(ctx context.Context, c *Client) bool {
+			for _, err := range c.WatchPrimary(ctx, "g") {
+				return err == nil
+			}
+			return false
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			hung := startNode(t, "own")
+			hung.hangs.Store(true)
+			_, client := setUp(t, Config{Cluster: test.cluster, Endpoints: []string{hung.address}})
+			eventually(t, func() bool {
+				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+				defer cancel()
+				return test.succeeds(ctx, client)
+			})
+		})
+	}
+}
+
+func TestSessionsShareTheConnectionThatReplacesASilentOne(t *testing.T) {
+	n, client := setUp(t, Config{})
+	var sessions []*session
+	for range 5 {
+		sessions = append(sessions, &session{client: client, machine: lease.New(&pb.Open{}, 0, nil)})
+	}
+	used := map[*conn]bool{}
+	for i, s := range append(sessions, sessions...) {
+		s.update(func(now lease.Time) { s.attemptAt = now; s.attemptIfDue(now) })
+		eventually(t, func() bool { return int(n.calls.Load()) > i })
+		client.mu.Lock()
+		used[client.conns[0]] = true
+		client.mu.Unlock()
+	}
+	if len(used) != 2 {
+		t.Errorf("two attempts of each session used %d connections", len(used))
+	}
 }
 
 func TestAnotherClusterIsSkipped(t *testing.T) {

@@ -25,7 +25,8 @@ type Lock struct {
 	// NoWait fails with [ErrLocked] unless the lock is free.
 	NoWait bool
 	// Timeout limits the wait for the nodes and the lock, but not the work. The error is then
-	// [context.DeadlineExceeded]. The default is no limit, or 30 s with NoWait.
+	// [context.DeadlineExceeded]. The default is no limit, or 30 s with NoWait. Leaving the queue
+	// takes up to 1.5 s more if a node does not answer.
 	Timeout time.Duration
 	// MinHold keeps others out for this long after the grant, even if the work returns sooner.
 	MinHold time.Duration

@@ -34,12 +34,12 @@ func (g *Grant) Term() uint64 { return g.run.Term }
 // Slot returns the index of the slot, which is 0 in a group with one primary.
 func (g *Grant) Slot() int { return int(g.run.Slot) }
 
-// Valid reports whether a piece of work may begin. It reads the clock, so it is right even just
-// after a freeze, when the context is not cancelled yet. Once false, it stays false.
+// Valid reports whether a piece of work may begin. It is false when the work's context has ended.
+// It also reads the clock, so it is right even just after a freeze. Once false, it stays false.
 func (g *Grant) Valid() bool {
 	g.session.mu.Lock()
 	defer g.session.mu.Unlock()
-	return g.run.Valid(g.session.client.clock.Now())
+	return g.session.parent.Err() == nil && g.run.Valid(g.session.client.clock.Now())
 }
 
 // Ready lets callers be sent to a member that has set ReportsReady.

@@ -202,7 +202,7 @@ func (s *session) perform(ctx context.Context, run *lease.Run) {
 	if grant.Valid() {
 		err = s.work(ctx, grant)
 	} else {
-		err = nil
+		err = new(failures).explain(s.parent)
 	}
 }
 
@@ -212,9 +212,7 @@ func (s *session) stopped(now lease.Time, run *lease.Run, err error) {
 	delete(s.cancels, run)
 	s.aborted = s.aborted || err == errAborted
 	switch {
-	case lost == nil || s.aborted:
-		s.leave(now, false, err)
-	case s.isLock() && errors.Is(err, lost):
+	case lost == nil || s.aborted || s.isLock() && errors.Is(err, lost):
 		s.leave(now, false, err)
 	case s.isLock():
 		s.leave(now, false, errors.Join(lost, err))
@@ -250,7 +248,7 @@ func (s *session) receive(now lease.Time, l *link, response *pb.SessionResponse)
 
 func (s *session) openFailed(now lease.Time, l *link, failed *pb.OpenFailed) {
 	err := nodeError(failed.Reason, failed.Message, failed.Metadata)
-	if lease.Undecided(failed.Reason) {
+	if lease.Undecided(failed) {
 		s.failed(now, l, err)
 		return
 	}

@@ -19,6 +19,7 @@ type link struct {
 	endpoint int
 	queue    chan *pb.SessionRequest
 	cancel   context.CancelCauseFunc
+	conn     *conn // nil until it has one. Client.mu guards it.
 }
 
 // streams is a session's search for a node that answers.
@@ -49,22 +50,30 @@ func (s *session) attemptIfDue(now lease.Time) {
 	if now < s.attemptAt && (credentials == s.credentials || s.attemptAt != lease.Never) {
 		return
 	}
+	if len(s.links) > 0 && s.machine.Opening() { // Later calls may be too short to find out that the node is silent.
+		c.preferred.Store(int64(s.next))
+	}
+	c.mu.Lock()
+	for _, old := range s.links {
+		if old.endpoint == s.next {
+			c.retire(old.endpoint, old.conn)
+		}
+	}
+	c.mu.Unlock()
 	// Only one stream may answer a member's Open. For a lock, only one can, and it may be the first.
 	if len(s.links) > s.round() || len(s.links) > 0 && s.machine.Opening() && !s.isLock() {
 		s.drop(s.links[0], errSilent)
 	}
 	ctx, cancel := context.WithCancelCause(c.alive)
-	l := &link{s.next, make(chan *pb.SessionRequest, 256), cancel}
-	if slices.ContainsFunc(s.links, func(old *link) bool { return old.endpoint == l.endpoint }) {
-		c.mu.Lock()
-		c.retire(l.endpoint)
-		c.mu.Unlock()
-	}
+	l := &link{endpoint: s.next, queue: make(chan *pb.SessionRequest, 256), cancel: cancel}
 	s.links, s.next = append(s.links, l), (s.next+1)%len(c.config.Endpoints)
 	s.attempts, s.attemptAt, s.credentials = s.attempts+1, lease.Never, credentials
 	s.machine.Resend()
 	go func() {
 		err := c.call(c.withCluster(ctx), l.endpoint, func(ctx context.Context, conn *conn) error {
+			c.mu.Lock()
+			l.conn = conn
+			c.mu.Unlock()
 			return s.carry(ctx, conn, l)
 		})
 		s.updateFrom(l, func(now lease.Time) { s.failed(now, l, err) })

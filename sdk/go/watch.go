@@ -67,6 +67,9 @@ func (w *watch) run(ctx context.Context) error {
 		if err == nil || errors.Is(err, ErrNotFound) {
 			return err
 		}
+		if w.last == nil { // The next call may be just as short.
+			c.preferred.CompareAndSwap(int64(endpoint), int64((endpoint+1)%len(c.config.Endpoints)))
+		}
 		if ctx.Err() == nil {
 			pause, denied := w.failures.add(c, endpoint, err)
 			if denied && w.last == nil {

@@ -115,10 +115,13 @@ func (m *Machine) Deadline() Time { return m.deadline }
 // Opening reports whether an Open is undecided.
 func (m *Machine) Opening() bool { return m.open.RequestId != "" }
 
-// Undecided reports whether an Open may still take effect after it has failed for this reason.
-func Undecided(reason string) bool {
-	return slices.Contains([]string{"OUTCOME_UNKNOWN", "UNAVAILABLE", "NOT_LEADER", "TOO_MUCH",
-		"PERMISSION_DENIED", "UNAUTHENTICATED"}, reason)
+// Undecided reports whether an Open may still take effect after this failure.
+func Undecided(failed *pb.OpenFailed) bool {
+	if failed.Reason == "TOO_MUCH" { // With a group, it is the limit on temporary groups.
+		return failed.Metadata["group"] == ""
+	}
+	return slices.Contains([]string{"OUTCOME_UNKNOWN", "UNAVAILABLE", "NOT_LEADER",
+		"PERMISSION_DENIED", "UNAUTHENTICATED"}, failed.Reason)
 }
 
 // Receive handles a message, and reports whether it answers a pending Open, heartbeat or Close.
@@ -187,7 +190,7 @@ func (m *Machine) openFailed(now Time, failed *pb.OpenFailed) bool {
 	}
 	if failed.Reason == "SESSION_LOST" {
 		m.open.RequestId, m.openAt = "", now
-	} else if !Undecided(failed.Reason) {
+	} else if !Undecided(failed) {
 		m.open.RequestId, m.openAt = "", now+500*time.Millisecond
 	}
 	return true
