@@ -130,7 +130,8 @@ class Supervisor:
         """When the grant ends, the program is stopped even if it could be demoted. A rolling
         restart sets this while it is this member's turn."""
         self.start_timeout_ms = rules.start_timeout_ms
-        """The agent replaces a default once it knows the cluster's timing."""
+        """How long the program may take to become ready (rule 4). If this is the default, the agent
+        replaces it once it knows the cluster's timing."""
 
         # What happens on this host.
         self._attempt: Attempt | None = None
@@ -153,14 +154,16 @@ class Supervisor:
         """After such a failure, nothing is started or promoted before this time. `within_ms` counts
         from here, so that a long delay does not restore the budget."""
         self._retry_at_ms = MemberMs(0)
-        """The same for a delay that does not count as a failure. A new grant ends it."""
+        """Like `_restart_at_ms`, for a retry that counts as no failure. A new grant clears it."""
         self._failed_starts = FailedStarts()
-        """Replaced once the program has shown that it can start, or fails in another way."""
+        """Consecutive failed starts (rule 8). Reset once the program has shown that it can start,
+        or fails in another way."""
         self._backoff_until_ms = MemberMs(0)
         """Until then, a member that has lost its slot after failed starts stays failed (rule 8)."""
         self._unready_since_ms: MemberMs | None = None
-        """When the first process was started since the program was last ready, if that time counts.
-        A program that keeps exiting early would otherwise never reach the start timeout."""
+        """The first start since the program was last ready. The start timeout also runs from here,
+        or a program that keeps exiting early would never reach it. `_note_late` has the exceptions,
+        such as databases."""
 
         # The reasons that are reported. Each is empty unless it applies, and several can apply.
         self.problem = ""

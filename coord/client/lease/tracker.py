@@ -16,20 +16,23 @@ The rules:
 3. When the lease runs out, the terms held are lost for good. A late acknowledgement extends the
    lease only for later terms.
 4. A term that was given up (released, expired, session ended) is never accepted again.
-5. A message is ignored if it is older than one already seen, belongs to another session, or has a
-   term below the highest seen.
+5. A message is ignored if it is older than one already seen, or belongs to another session. A term
+   below the highest seen for its slot is never accepted.
 6. A slot's next term is accepted only after the work under its previous term has stopped.
 7. A grant that rule 4 or 5 forbids is released, at the moment when another grant would have been
    accepted. To the coordinator, that is a promotion followed at once by stepping down.
 
 States of a slot:
 
-    offered --lease valid--> held --lost or release requested--> stopping --stopped--> released
+    offered --accepted--> held --lost or release requested--> stopping --stopped--> released
+
+A term is accepted only while more than a third of the lease is left. `_promote` has all conditions.
 
 Each event first applies `_expire`, then its own change, and then `_due`. The rules are in:
 
     1   `_send_heartbeat`, `acked`, `opened`, `_run_failsafe`; `begin_renewal`, `finish_renewal`
     2   `Authority.term`. `_promote` adds terms, and only `_give_up` removes them.
+        `HandoffTracker.resume` inherits terms and their lease from the previous process.
     3   `_expire`
     4   `_give_up` and `_release` record the term, and `_sort_grants` checks it.
     5   the first condition of each message's method, and `_sort_grants`
@@ -114,7 +117,7 @@ class LeaseTracker(LeaseTrackerAliases):
         self._offered: dict[int, int] = {}
         """Grants in the newest roles that rules 4 and 5 allow, until accepted or released."""
         self._refused: dict[int, int] = {}
-        """Those that they forbid, until they are released (rule 7)."""
+        """Grants in the newest roles that rule 4 or 5 forbids, until released (rule 7)."""
         self._terms: dict[int, int] = {}
         """The held terms. It is the same object as `authority.terms`. Each session has its own, by
         which other threads tell whether a renewal belongs to the current session."""
@@ -124,22 +127,27 @@ class LeaseTracker(LeaseTrackerAliases):
         """The highest term in the roles of any session (rule 5). No entry is ever removed; the size
         of the group bounds them."""
         self._given_up: dict[int, int] = {}
-        """The highest term that was given up in any session (rule 4). It is kept likewise."""
+        """The highest term that was given up in any session (rule 4). No entry is ever removed."""
         self._promote_at: MemberMs | None = None
-        """Grants wait until then, when a recent pause of the machine would show on the clock."""
+        """No grant is accepted before this time. After a pause of the virtual machine, the clock
+        takes a moment to catch up, and until then an expired lease looks valid."""
         self.release_timeout_ms = STOP_TIMEOUT_MS
         """How long work may take to stop before heartbeats cease, so that a stuck member does not
         keep the slot: the group's setting, as last reported."""
 
         # The lease.
         self._deadline: MemberMs | None = None
-        """Its end by heartbeats alone. None until the first renewal; in a session it only grows."""
+        """When the lease ends, not counting failsafe promises. None until the session's first
+        renewal, and then it only grows."""
         self.authority = Authority(MemberMs(0), self._terms)
-        """What rule 2 reads. While terms are held, it ends at `_deadline`, or later by promises."""
+        """The held terms and the end of the lease (rule 2). While terms are held, that end is
+        `_deadline`, or later if failsafe promises have extended it."""
         self._sending = False
-        """Whether it is renewed: a session is open and not closing, and no work is overdue."""
+        """Whether heartbeats are sent: a session is open and not closing, and no stopping work has
+        exceeded the release timeout."""
         self._sequences = itertools.count(1)
-        """Threads share it: an acknowledgement must not fit a heartbeat that was sent later."""
+        """Numbers the heartbeats of all threads. If a number were used twice, the acknowledgement
+        of the earlier heartbeat could extend the lease from the time of the later one."""
         self._sent: dict[int, _SentHeartbeat] = {}
         """By sequence number: the session's heartbeats since the newest acknowledged one."""
         self._renewed: Authority | None = None
@@ -214,7 +222,7 @@ class LeaseTracker(LeaseTrackerAliases):
         return is_late and now >= self.stop_counts_from() + timeout_ms
 
     def lease(self) -> Lease | None:
-        """What hedging has to protect. None while no heartbeats are sent."""
+        """For the transport, to decide when to try other nodes. None if no heartbeats are sent."""
         if not self._sending:
             return None
         # A session that was never renewed ends one lease after it was opened.
@@ -242,7 +250,8 @@ class LeaseTracker(LeaseTrackerAliases):
         return own
 
     def begin_renewal(self, now: MemberMs) -> Renewal | None:
-        """Rule 1. None unless the member has work that needs the lease."""
+        """Prepares a heartbeat that another thread sends while the event loop is blocked (rule 1).
+        None unless the member has work that needs the lease."""
         session = self.session
         terms, lease_ms, drift_ppm = self._terms, self.lease_ms, self._drift_ppm
         if session is None or not self._sending or not (terms or self.stopping):
@@ -595,7 +604,7 @@ class LeaseTracker(LeaseTrackerAliases):
         return actions
 
     def _promote(self, now: MemberMs) -> list[Action]:
-        """Under a valid lease, accepts offered terms and releases refused ones."""
+        """Accepts offered terms and releases refused ones, once the member may start work."""
         if self._promote_at is not None and now < self._promote_at:
             return []
         self._promote_at = None

@@ -6,6 +6,9 @@ The leader proposes the commands and logs the messages. Each command carries its
 has no effect if they no longer hold when it is applied. A decision is therefore harmless if it is
 made twice, late, or by a deposed leader.
 
+A failover begins in `_plan_expiries`, and `complete` adds the successors. A slot that cannot be
+granted then is left to `_fill_vacant`.
+
 A pass checks only the groups that changed or whose timer is due, so its cost does not depend on the
 number of groups.
 """
@@ -169,7 +172,8 @@ class Planner:
         """Groups that have changed or whose wakeup has come. A deleted group also passes through
         here, which removes its timers."""
         self._dormant = {name: None for name in state.groups if name not in self._dirty}
-        """Dormant groups that are due. Thousands can be at once, so they come after `_dirty`."""
+        """Groups to check of which only a lock's minimum hold is left. Thousands can be due at
+        once, so they come after `_dirty`."""
         self._wakeup_of: dict[GroupName, MonoMs] = {}
         """When to check each group even without an event. Only the earliest time is kept, because
         that check asks for the later ones again."""
@@ -201,12 +205,13 @@ class Planner:
         self._drain_queue = DrainQueue()
         """Shared by all groups, so that they leave a drained zone one at a time."""
         self._min_holds = MinHoldTimers(state.last_term)
-        """For the minimum holds of locks. Inherited ones also count the time before it began."""
+        """For the minimum holds of locks. These also count the time under earlier leaders."""
         self.router_reports = RouterReports()
-        """Filled by the API's handlers. The planner expires and awaits routers by it."""
+        """Filled by the API's handlers. Shows which routers are silent or still draining."""
         self.router_reports.complete_at_ms = MonoMs(now_ms + REPETITION_MS)
         self.former_waits = former_waits
-        """The only state that outlives a planner. It belongs to the node."""
+        """Times the waits for former primaries in failsafe mode. It belongs to the node, and is the
+        only state that outlives a planner."""
 
         former_waits.follow_all(state, now_ms)
         for group in (state.groups[name] for name in names):

@@ -1,9 +1,10 @@
 """Ranks the candidates for a slot, deterministically and with a reason for each verdict.
 
 The criteria, in order: recent heartbeats, health, highest progress (with `by_progress`),
-no obstacle, replication not stopped, no large replay lag, past the start grace period, priority,
-zone preference, least replay lag, replicating, oldest session, member ID. Ineligible members are
-listed too. The verdicts are recorded with the transition and displayed verbatim.
+no obstacle, replication not stopped, no recent failure to serve, no large replay lag, past the
+start grace period, priority, zone preference, same region (with a zone preference), least replay
+lag, replicating, oldest session, member ID. Ineligible members are listed too. The verdicts are
+recorded with the transition and displayed verbatim.
 """
 
 from collections.abc import Mapping

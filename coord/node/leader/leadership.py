@@ -113,7 +113,7 @@ class LeaderContext:
     leases: LeaseClock
     clock: ClusterClock
     proposer: Proposer
-    """Its output also has the requests that are declined when there is no leadership."""
+    """A follower needs it too, to decline requests."""
     levels: LevelRaiser
     """Peers report their levels to followers too, so a new leader already knows them."""
     rollback: RollbackCheck
@@ -127,7 +127,8 @@ class LeaderContext:
     """Whether this node, or most nodes, can hardly keep up with the members. It is set with each
     node report, in any role."""
     renewed_ms: int = 0
-    """When this node last proposed heartbeats, on the engine's clock. It spaces them if `busy`."""
+    """When this node last proposed heartbeats, on the engine's clock. While `busy`, the next
+    batch is not due until 4/3 of a window later."""
     new_planner: Callable[[State, MonoMs, FormerWaits], Planner] = Planner
     """The simulator substitutes a planner that checks each decision."""
 
@@ -141,8 +142,8 @@ class Leadership:
     ) -> None:
         self._node = node
         self.raft_term = raft_term
-        """It also marks `AskHeld` and the barrier that ends COMMITTING, so that a late answer to
-        an earlier leadership does not count."""
+        """Also identifies the request for buffered heartbeats (`AskHeld`) and the barrier that ends
+        COMMITTING, so that a late answer to an earlier leadership does not count."""
         self.phase = LeaderPhase.CATCHING_UP
         """Only advances, and is never FOLLOWING."""
 
@@ -159,8 +160,8 @@ class Leadership:
         self._collected: set[NodeName] = set()
         """Peers that have sent their buffered heartbeats, which they may do before COLLECTING."""
         self._awaited: set[NodeName] = set()
-        """The other peers, which COLLECTING waits for. Only those that have acknowledged the first
-        entry count, because an open connection does not prove that a peer is alive."""
+        """Peers whose heartbeats COLLECTING still waits for. Only those that have acknowledged the
+        first entry count, because an open connection does not prove that a peer is alive."""
         self._barrier_retry = Retry()
         """For the barrier that follows the collected heartbeats in the log."""
 
@@ -170,9 +171,10 @@ class Leadership:
         self.members = MemberReports()
         """Has no reports in CATCHING_UP; they wait in `_early`."""
         self._progress = OwnerProgress()
-        """Derived from those reports. It outlasts an owner's session, to judge the successors."""
+        """The progress that each group's owners last reported. It outlasts their sessions, because
+        a successor's lag is measured against it."""
         self._serving = ServingReports()
-        """What those reports say about serving. It enters `_batch` until the state agrees."""
+        """Whether members report that they serve. Added to `_batch` until the state agrees."""
 
         # Requests and decisions.
         self._requests: deque[tuple[Origin, str, bytes]] = deque()

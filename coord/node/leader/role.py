@@ -48,7 +48,7 @@ class Leader:
         cluster_uid: str = "",
         receipt_key: bytes = b"",
     ) -> None:
-        """The last two are random values, which this node proposes if the cluster has none."""
+        """`cluster_uid` and `receipt_key` are random, and proposed if the cluster has none."""
         proposer = Proposer(engine)
         self.context = LeaderContext(
             engine=engine,
@@ -64,7 +64,7 @@ class Leader:
         That is harmless, because a deposed leader can commit nothing."""
         self._settings = settings
         self._groups = groups
-        """With `_settings`, what this node's `cluster.toml` has, for each `Bootstrap`."""
+        """The settings and groups of this node's `cluster.toml`, which `Bootstrap` proposes."""
 
     # ---- leadership ----
 

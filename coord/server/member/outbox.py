@@ -333,7 +333,7 @@ class Outbox:
 
 def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
     """`heartbeat_ms` is the configured interval. If it is 0 or above a third of the lease, a third
-    of the lease is used, so that two consecutive heartbeats may be lost."""
+    of the lease is used, so that the lease outlasts one lost heartbeat."""
     third_ms = session.ttl_ms // 3
     return member_pb2.Opened(
         group=session.group,
