@@ -302,6 +302,29 @@ func TestSessionsShareTheConnectionThatReplacesASilentOne(t *testing.T) {
 	}
 }
 
+func TestSlowNodesGetFewStreamsAndTimeToAnswer(t *testing.T) {
+	for mode, want := range map[pb.LockMode]int{pb.LockMode_LOCK_MODE_UNSPECIFIED: 4, pb.LockMode_LOCK_MODE_WAIT: 3} {
+		_, client := setUp(t, Config{})
+		s := &session{client: client, machine: lease.New(&pb.Open{Lock: mode}, 0, nil)}
+		s.update(func(start lease.Time) { // No stream can report during an update.
+			s.attemptIfDue(start)
+			s.machine.Receive(start, &pb.SessionResponse{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{
+				SessionId: []byte("a"), Lease: durationpb.New(3 * time.Second)}}})
+			first := s.links[0]
+			s.answered(first)
+			for s.await(start + time.Second); s.attemptAt < start+2900*time.Millisecond; {
+				now := s.attemptAt
+				s.attemptIfDue(now)
+				s.await(now)
+			}
+			if s.attempts != want || s.links[0] != first {
+				t.Errorf("%v: %d attempts, first stream kept: %v", mode, s.attempts, s.links[0] == first)
+			}
+			s.keepOnly(nil)
+		})
+	}
+}
+
 func TestAnotherClusterIsSkipped(t *testing.T) {
 	n, client := setUp(t, Config{Cluster: "own", Endpoints: []string{startNode(t, "other").address}})
 	expect(t, client.Run(t.Context(), member, failingJob), errJob)

@@ -41,7 +41,11 @@ func (s *session) round() int {
 }
 
 func (s *session) await(now lease.Time) {
-	s.attemptAt = min(s.attemptAt, now+s.machine.Patience(now, s.attempts, s.round()))
+	patience := s.machine.Patience(now, s.attempts, s.round())
+	if len(s.links) > s.round() { // All nodes are slow, and more streams would make them slower.
+		patience = s.machine.Patience(lease.Never, s.attempts, s.round())
+	}
+	s.attemptAt = min(s.attemptAt, now+patience)
 }
 
 // attemptIfDue opens a further stream, also to present renewed credentials before the old expire.

@@ -81,14 +81,15 @@ func (m *Machine) Step(now Time) Output {
 // Patience returns how long to wait for an answer before the next attempt on another stream. A
 // round of attempts fits between a regular heartbeat and the time to stop.
 func (m *Machine) Patience(now Time, attempts, round int) time.Duration {
+	live := now < max(m.deadline, m.openedAt+m.length)
 	switch {
 	case m.Opening() && m.leftAt == 0:
 		return min(2*time.Second<<min(attempts/round, 4), 30*time.Second)
 	case m.id == nil:
 		return 500 * time.Millisecond << min(attempts/round, 3)
-	case attempts == 0:
+	case attempts == 0 || live && m.open.Lock != 0 && m.running == 0: // Waiters are many, and have no work to save.
 		return (m.length - m.margin) * 2 / 9
-	case now < max(m.deadline, m.openedAt+m.length):
+	case live:
 		return (m.length - m.margin) / 3 / time.Duration(round)
 	}
 	return min(4*time.Second, 2*m.length)
