@@ -21,7 +21,12 @@ TOTAL_BYTES: Final = 7000
 """A heartbeat with this much is still handled as a small message."""
 WOULD_NOT_START: Final = "the server would not start again"
 """Nodes of release 0.2.0 refuse a restart only if the warning begins with this."""
-OBSTACLES: Final = (ReplicationCode.AGENT_LOGIN_FAILS.name, DatabaseCode.WOULD_NOT_START.name)
+LASTING_OBSTACLES: Final = (
+    ReplicationCode.AGENT_LOGIN_FAILS.name,
+    DatabaseCode.WOULD_NOT_START.name,
+)
+"""The obstacles that a restart of the server does not remove."""
+OBSTACLES: Final = (*LASTING_OBSTACLES, DatabaseCode.SERVER_FILES_REPLACED.name)
 
 
 def bounded_warnings(
@@ -63,9 +68,10 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
     return kept
 
 
-def find_obstacle(diagnostics: types_pb2.Diagnostics) -> str:
+def find_obstacle(diagnostics: types_pb2.Diagnostics, *, after_restart: bool = False) -> str:
     """The warning that bars a planned move to this member; empty if there is none."""
-    return next((one.message for one in warnings_of(diagnostics) if one.code in OBSTACLES), "")
+    codes = LASTING_OBSTACLES if after_restart else OBSTACLES
+    return next((one.message for one in warnings_of(diagnostics) if one.code in codes), "")
 
 
 def find_differences(members: Iterable[types_pb2.Member]) -> dict[str, dict[str, list[str]]]:

@@ -25,10 +25,14 @@ def installed(cluster):
     return cluster.dir / lib / "lib", cluster.dir / share / "extension"
 
 
-def update(libraries):
-    """No library of the new version fits the old server."""
+def replace_server(libraries):
     server = libraries.parent / "bin/postgres"
     shutil.move(shutil.copy(server, libraries / "new"), server)
+
+
+def update(libraries):
+    """No library of the new version fits the old server."""
+    replace_server(libraries)
     for name in ("plpgsql.so", "libpqwalreceiver.so"):
         (libraries / name).unlink()
         (libraries / name).write_text("another version")
@@ -83,3 +87,20 @@ def test_a_server_without_a_copy_runs_and_warns_of_an_update(cluster, installed)
     cluster.a.crash()
     wait_for(lambda: cluster.b.writable() or cluster.c.writable())
     wait_for(lambda: "does not replicate" in cluster.warning("member_unfit"))
+
+
+@pytest.mark.databases(matrix=["postgres"])
+@pytest.mark.skipif(os.geteuid() != 0, reason="blocks the place where root puts the copy")
+def test_a_standby_with_replaced_files_gets_the_role_only_after_its_restart(cluster, installed):
+    a, b, _ = cluster.hosts
+    b.data.with_suffix(".programs").touch()
+    cluster.bootstrap(a, b)
+    replace_server(installed[0])
+    wait_for(lambda: cluster.warning("server_files_replaced"))
+    wait_for(lambda: cluster.warning("update_not_in_use"))
+    for command in (["switchover"], ["restart", "--member", a.name, "--yes"]):
+        refusal = cluster.coordctl(*command, GROUP).stderr
+        assert "replaced the files" in " ".join(refusal.split())
+    restart = cluster.coordctl("restart", GROUP, "--pending", "--yes")
+    assert restart.returncode == 0, restart.stderr
+    assert cluster.primary() is b

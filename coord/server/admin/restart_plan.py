@@ -16,6 +16,7 @@ from coord.core.warnings import DatabaseCode
 from coord.errors import Conflict, NotFound, Unavailable
 from coord.node.interface import Coordinator
 from coord.server.admin.switchover import forced_losses
+from coord.wire.diagnostics import find_obstacle
 from coord.wire.warnings import warnings_of
 
 NO_SUCCESSOR: Final = "no other member can take over, so nothing serves until it is back"
@@ -67,7 +68,7 @@ class GroupSurvey:
         primary = next((m for m in self.slots if self._must_be_first(m)), None)
         if primary is None:
             for owner in () if options.force else owners:
-                self._check_successors(owner)
+                self._check_successors(owner, restarted=standbys)
             return (*map(self._standby_step, standbys), *map(self._owner_step, owners))
         lowered = [member for member in standbys if self._must_be_first(member)]
         if primary not in owners:
@@ -97,13 +98,14 @@ class GroupSurvey:
         in_place = self._in_place_step(primary, downtime)
         return (*map(self._standby_step, before), in_place, *map(self._standby_step, after))
 
-    def _check_successors(self, owner: MemberId) -> None:
+    def _check_successors(self, owner: MemberId, *, restarted: list[MemberId]) -> None:
         name = self.group.name
         reasons = forced_losses(self._coordinator, name, self.slots[owner])
         standbys = sorted(self.live.keys() - self.slots.keys())
         successors = [m for m in standbys if self._may_own(m) and self._is_promotable(m)]
         for member in successors:
-            if obstacle := self._view.succession(self.live[member].session.handle).obstacle:
+            diagnostics = self._diagnostics(member)
+            if obstacle := find_obstacle(diagnostics, after_restart=member in restarted):
                 reasons[member] = f"{member} cannot take over: {obstacle}"
         if successors and all(member in reasons for member in successors):
             raise Conflict(
