@@ -10,9 +10,8 @@ from coord.interfaces import MemberMs
 @dataclass(frozen=True, slots=True)
 class Stopping:
     term: int
-    released: bool
-    """Whether to send Released once the work has stopped: the coordinator still counts the slot as
-    owned."""
+    owned: bool
+    """The coordinator still counts the slot as owned, so Released is due when the work stops."""
     stepping_down: bool
 
 
@@ -42,7 +41,7 @@ class StoppingWork:
     def owned_term(self, slot: int) -> int | None:
         """The term whose work is stopping, unless the coordinator had ended it already."""
         stopping = self._by_slot.get(slot)
-        return stopping.term if stopping is not None and stopping.released else None
+        return stopping.term if stopping is not None and stopping.owned else None
 
     def pop(self, slot: int, term: int) -> Stopping | None:
         """Returns None if no work was stopping under this term."""

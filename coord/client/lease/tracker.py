@@ -190,8 +190,9 @@ class LeaseTracker(LeaseTrackerAliases):
 
     def why_waiting(self) -> str:
         """Why a member that holds no term has not accepted or released its grants, if known."""
-        slot = next(iter(self._offered or self._refused), None)
-        if self._terms or slot is None:
+        # A primary's renewing thread calls this too, and must not iterate over the loop's state.
+        slot = None if self._terms else next(iter(self._offered or self._refused), None)
+        if slot is None:
             return ""
         if slot in self.stopping:
             return "its work under an earlier term has not stopped yet"
@@ -389,7 +390,7 @@ class LeaseTracker(LeaseTrackerAliases):
         lost = [
             slot for slot, term in self._terms.items() if slot not in owned or owned[slot] > term
         ]
-        actions += self._give_up(now, lost, "the coordinator took the slot away", released=False)
+        actions += self._give_up(now, lost, "the coordinator took the slot away", owned=False)
         self._releases.follow_roles(owned)
         return actions + self._due(now)
 
@@ -442,7 +443,7 @@ class LeaseTracker(LeaseTrackerAliases):
             self._promotions.add(slot)
             # The Close that follows the last work also releases its slot.
             last = self._ending.leaving and not self.stopping
-            if stopping.released and self.session is not None and not last:
+            if stopping.owned and self.session is not None and not last:
                 actions += self._release(slot, term, stepping_down=stopping.stepping_down)
             actions += self._after_work_stopped()
         return actions + self._due(now)
@@ -664,14 +665,14 @@ class LeaseTracker(LeaseTrackerAliases):
         slots: Iterable[int],
         why: str,
         *,
-        released: bool = True,
+        owned: bool = True,
         stepping_down: bool = False,
     ) -> list[Action]:
         """Revokes the terms (rule 4) before the work is asked to stop."""
         demotions = []
         for slot in slots:
             term = self._given_up[slot] = self._terms.pop(slot)
-            self._stopping.add(slot, Stopping(term, released, stepping_down), since_ms=now)
+            self._stopping.add(slot, Stopping(term, owned, stepping_down), since_ms=now)
             self.serving.demoted(slot)
             demotions.append(Demote(slot, term, why))
         self.authority = replace(self.authority)  # Readers notice a change by its identity.
@@ -694,7 +695,7 @@ class LeaseTracker(LeaseTrackerAliases):
     def _end_session(self, now: MemberMs, why: str) -> list[Action]:
         assert self.session is not None
         self._ended.append(self.session)  # First, because `begin_renewal` checks it last.
-        actions = self._give_up(now, list(self._terms), why, released=False)
+        actions = self._give_up(now, list(self._terms), why, owned=False)
         self._terms = {}
         self.authority = replace(self.authority, terms=self._terms)
         self.session = self._deadline = None

@@ -126,7 +126,7 @@ class LeaderContext:
     busy: bool = False
     """Whether this node, or most nodes, can hardly keep up with the members. It is set with each
     node report, in any role."""
-    renewed_ms: int = 0
+    proposed_ms: int = 0
     """When this node last proposed heartbeats, on the engine's clock. While `busy`, the next
     batch is not due until 4/3 of a window later."""
     new_planner: Callable[[State, MonoMs, FormerWaits], Planner] = Planner
@@ -508,7 +508,7 @@ class Leadership:
 
     def _propose_renewals(self, state: State, now_ms: int) -> None:
         self._batch.urgency.on_sent(now_ms)
-        self._node.renewed_ms = now_ms
+        self._node.proposed_ms = now_ms
         renew = replace(
             self._batch.command(), progress=self._progress.take(state, self.members.reports)
         )
@@ -569,7 +569,7 @@ class Leadership:
         window = window_ms(self._node.leases.shortest_wait_ms())
         due_ms = self._batch.urgency.limit(self._batch.since_ms + window)
         # Busy nodes forward late, and each late batch would get an entry of its own.
-        return max(due_ms, self._node.renewed_ms + 4 * window // 3) if self._node.busy else due_ms
+        return max(due_ms, self._node.proposed_ms + 4 * window // 3) if self._node.busy else due_ms
 
     def due_in_ms(self, now_ms: int) -> int | None:
         """Time until `propose_due` has work, without new input; None: it has none."""
