@@ -124,7 +124,7 @@ def test_an_unintended_restore_replaces_no_data_and_can_be_undone(cluster, archi
         host.start()
     for host in (a, c):
         wait_for(lambda host=host: "a restored backup separates" in host.log())
-    assert "coord-agent reinit" in cluster.coordctl("status", "-o", "json").stdout
+    wait_for(lambda: "coord-agent reinit" in cluster.status())
 
     for host in (a, c, b):
         host.stop()

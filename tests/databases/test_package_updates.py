@@ -68,7 +68,7 @@ def test_a_failover_and_a_restart_after_an_update(cluster, installed):
     cluster.a.start()
     for host in set(cluster.hosts) - {primary := cluster.primary()}:
         cluster.wait_for_standby(host, primary)
-    assert cluster.warning("update_not_in_use")
+    wait_for(lambda: cluster.warning("update_not_in_use"))
     wait_for(lambda: cluster.coordctl("restart", GROUP, "--pending", "--yes").returncode == 0)
     wait_for(lambda: not cluster.warning("update_not_in_use"))
 

@@ -75,7 +75,7 @@ def test_a_planned_move_that_would_lose_a_slot_must_be_forced(cluster, move):
     assert names_slot("--timeout", "4s", move, GROUP)
     assert names_slot("explain", GROUP)
     assert names_slot("switchover", GROUP, "--force", "--dry-run")
-    assert cluster.warning("logical_slots_at_risk")
+    wait_for(lambda: cluster.warning("logical_slots_at_risk"))
     if move == "switchover":  # A new agent must not release a waiting drain.
         cluster.coordctl("--timeout", "3s", "member", "drain", GROUP, a.name)
         a.reload()
