@@ -383,8 +383,9 @@ class StandbyMonitor(Monitor):
         comparable = own.knows_ancestry and primary.knows_ancestry
         if comparable and restores(own.history_file) - restores(primary.history_file):
             server.mark(Flag.REWIND)  # After another restore, equal positions mean nothing.
+        replayed = own.applied if comparable else primary.history_at(own.applied_lsn)
         decision = lineage.following(
-            own.applied if comparable else primary.history_at(own.applied_lsn),
+            replayed - primary.unflushed,
             primary.applied,
             group_state=group_state,
             can_rewind=True,

@@ -23,6 +23,7 @@ SELECT pg_is_in_recovery(),
     ((CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
         ELSE pg_current_wal_flush_lsn() END) - '0/0')::bigint,
     CASE WHEN pg_is_in_recovery() THEN (pg_last_wal_receive_lsn() - '0/0')::bigint END,
+    CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_insert_lsn() - '0/0')::bigint END,
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END,
     EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
     coalesce((SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'), ''),
@@ -48,6 +49,8 @@ class ServerState:
     """Replayed on a standby, flushed on a primary."""
     received_lsn: int | None
     """None until replay has used up the local WAL and tried to stream."""
+    inserted_lsn: int | None
+    """The end of a primary's WAL, flushed or not. None on a standby."""
     paused: bool
     streaming: bool
     wait_event: str
@@ -70,6 +73,13 @@ class ServerState:
     @property
     def stored(self) -> History:
         return self.history_at(self.stored_lsn)
+
+    @property
+    def unflushed(self) -> History:
+        """A standby's position can lie in this part of its primary's WAL without any divergence:
+        replay of a WAL switch skips to the end of the segment, which the primary is still filling.
+        """
+        return self.history_at(self.inserted_lsn or self.applied_lsn) - self.applied
 
     def history_at(self, position: int) -> History:
         return History.postgres(self.timeline, position, self.history_file)

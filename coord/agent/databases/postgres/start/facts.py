@@ -193,7 +193,8 @@ class StartFacts:
     def _has_diverged(self) -> bool:
         """Goes by the files: a diverged standby that has the new history file refuses to start."""
         source = self.source.state
-        return source.knows_ancestry and not source.applied.contains(self.replayed())
+        replayed = self.replayed() - source.unflushed
+        return source.knows_ancestry and not source.applied.contains(replayed)
 
     def _is_from_other_restore(self) -> bool:
         """Goes by what was replayed: restore_command may have brought files of a newer timeline."""
