@@ -8,7 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tools.bench.routed.callers import Fault, Request, count_sessions, send, summarize
+from tools.bench.routed.callers import (
+    Fault,
+    Request,
+    count_sessions,
+    longest_outage_ms,
+    send,
+    summarize,
+)
 from tools.bench.routed.connections import TABLE, PostgresConnection
 from tools.harness.databases import Cluster, wait_for
 
@@ -35,6 +42,7 @@ def test_failures_waits_and_executions_are_told_apart():
         "errors": ["refused", "reset"],
     }
     assert summarize(requests, faults, executed, planned=True)["longest_ms"] == 8100
+    assert longest_outage_ms(requests, faults) == 3100
 
 
 @pytest.mark.needs("postgres")

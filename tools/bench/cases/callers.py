@@ -28,6 +28,7 @@ from tools.bench.routed.callers import (
     Fault,
     Request,
     count_sessions,
+    longest_outage_ms,
     summarize,
 )
 from tools.bench.routed.hosts import enter_private_network, unreachable
@@ -164,6 +165,8 @@ async def measure_event(service: Service, event: str, times: int) -> dict[str, o
 
     def count(requests: list[Request]) -> dict[str, object]:
         counts = summarize(requests, faults, executed, planned=planned)
+        if not planned:
+            counts["outage_ms"] = longest_outage_ms(requests, faults)
         return {**counts, **count_sessions(requests)} if sessions else counts
 
     return count(callers.requests) | ({BUSY: count(busy_requests)} if busy_requests else {})
@@ -245,14 +248,16 @@ def format_events(results: Mapping[str, Any]) -> str:
     return format_rows(lines)
 
 
-def format_database_waits(results: Mapping[str, Any]) -> str:
-    names = ("postgres_sessions", "mysql")
-    lines = [[COLUMNS["longest_ms"], *(TITLES[name] for name in names)]]
-    for event in EVENTS:
-        found = [results.get(name, {}).get(event) for name in names]
-        if all(found):
-            cells = (format_number(one["longest_ms"]) for one in found)
-            lines.append([event.replace("_", " "), *cells])
+def format_host_loss(results: Mapping[str, Any]) -> str:
+    columns = {
+        "events": "hosts lost",
+        "outage_ms": "longest outage, ms",
+        **{key: COLUMNS[key] for key in ("longest_ms", "requests", "failed", "lost")},
+    }
+    lines = [["service", *columns.values()]]
+    for name in ("postgres_sessions", "mysql"):
+        if one := results.get(name, {}).get("host_loss"):
+            lines.append([TITLES[name], *(format_number(one[key]) for key in columns)])
     return format_rows(lines)
 
 
@@ -282,5 +287,5 @@ def format_throughput(results: Mapping[str, Any]) -> str:
 
 
 def format_table(results: Mapping[str, Any]) -> str:
-    tables = (format_events, format_database_waits, format_sessions, format_throughput)
+    tables = (format_events, format_host_loss, format_sessions, format_throughput)
     return "\n\n".join(one(results) for one in tables)

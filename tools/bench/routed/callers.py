@@ -135,6 +135,16 @@ class Fault(NamedTuple):
         return request.sent_s <= self.to_s and request.done_s >= self.from_s
 
 
+def longest_outage_ms(requests: Sequence[Request], faults: Sequence[Fault]) -> int:
+    """From an unplanned fault until the first success of a request that was sent after it."""
+    served = [one for one in requests if not one.error]
+    outages_s = (
+        min(one.done_s for one in served if one.sent_s > fault.to_s) - fault.from_s
+        for fault in faults
+    )
+    return round(1000 * max(outages_s))
+
+
 def count_sessions(requests: Sequence[Request]) -> dict[str, int]:
     """Divide the failed transactions by how far they had come."""
     stages = [one.stage for one in requests]
