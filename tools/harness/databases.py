@@ -42,6 +42,7 @@ from tools.harness.servers import (
 
 TIMEOUT_S = 75.0
 POLL_S = 0.2
+AGENT_LINE = re.compile(r"\S+ [\d:]+,\d{3} ")
 SQL_ERRORS = (psycopg.Error, pymysql.Error, OSError)
 
 T = TypeVar("T")
@@ -442,12 +443,11 @@ class Cluster:
             wait_for(listed, f"{standby} can be promoted")
 
     def logs(self, lines: int = 60) -> str:
-        """Return the last lines of every log."""
-        return "\n".join(
-            line
-            for path in sorted(self.dir.glob("*.log"))
-            for line in (
-                f"==== {path.name}",
-                *path.read_text(errors="replace").splitlines()[-lines:],
-            )
-        )
+        """Return the end of every log. A server that repeats an error would hide all of its agent's
+        lines, so the last of those come first."""
+        shown = []
+        for path in sorted(self.dir.glob("*.log")):
+            log = path.read_text(errors="replace").splitlines()
+            earlier = list(filter(AGENT_LINE.match, log[:-lines]))
+            shown += [f"==== {path.name}", *earlier[-lines:], *log[-lines:]]
+        return "\n".join(shown)
