@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
+from coord.agent.databases.lineage import continuity
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.slow
@@ -17,6 +18,7 @@ def cluster(make_cluster):
     cluster = make_cluster(synchronous="strict", lease="4s")
     cluster.bootstrap(cluster.a, cluster.b)
     cluster.a.sql("ALTER TABLE shop.t ADD note text")
+    wait_for(lambda: continuity.unchanged(cluster.b.data), "its agent has seen it catch up")
     cluster.b.crash()
     return cluster
 

@@ -1,5 +1,6 @@
 """The promotion and follow decisions that the database drivers share."""
 
+import os
 import shutil
 import time
 from dataclasses import replace
@@ -196,9 +197,7 @@ def test_a_reboot_or_a_restore_ends_continuity(tmp_path, monkeypatch, event):
     boot.write_text("1")
     monkeypatch.setattr("coord.system.process.BOOT_ID", boot)
     assert not continuity.unchanged(data)
-    for _ in range(10):  # A mark that the scheduler interrupts is invalid.
-        if not continuity.unchanged(data):
-            continuity.mark(data)
+    continuity.mark(data)
     assert continuity.unchanged(data)
     copy = shutil.copytree(data, tmp_path / "copy")
     if event == "reboot":
@@ -207,3 +206,14 @@ def test_a_reboot_or_a_restore_ends_continuity(tmp_path, monkeypatch, event):
         time.sleep(2 * continuity.TOLERANCE_NS / 1e9)
         shutil.copytree(copy, data, dirs_exist_ok=True)
     assert not continuity.unchanged(copy if event == "copy" else data)
+
+
+def test_a_stall_during_a_mark_does_not_end_continuity(tmp_path, monkeypatch):
+    def write_late(*arguments):
+        monkeypatch.undo()
+        time.sleep(2 * continuity.TOLERANCE_NS / 1e9)
+        return os.write(*arguments)
+
+    monkeypatch.setattr(os, "write", write_late)
+    continuity.mark(tmp_path)
+    assert continuity.unchanged(tmp_path)

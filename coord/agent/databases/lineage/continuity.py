@@ -16,6 +16,8 @@ from coord.system.process import boot_id
 
 TOLERANCE_NS: Final = 50_000_000
 """The allowed difference between the file's change time and the time stored in it."""
+ATTEMPTS: Final = 3
+"""On a busy host, more than that tolerance can pass between reading the time and writing it."""
 
 
 def _identity(status: os.stat_result) -> str:
@@ -26,6 +28,13 @@ def _identity(status: os.stat_result) -> str:
 
 def mark(data: Path) -> None:
     """Rewrites the file. After a failure, the next agent treats the data as unverified."""
+    for _ in range(ATTEMPTS):
+        _write(data)
+        if unchanged(data):
+            return
+
+
+def _write(data: Path) -> None:
     with suppress(OSError):
         access = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
         file = os.open(data / Flag.VERIFIED, access, 0o600)
