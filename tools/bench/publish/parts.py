@@ -28,8 +28,7 @@ MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3 --rounds 1"
 STAGES = (
     (Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),),
-    (Part("callers-mysql", "callers --only mysql,throughput,switchover,crash", 260),),
-    (Part("host-loss", "callers --only postgres_sessions,mysql,host_loss", 300),),
+    (Part("callers-mysql", "callers --only mysql", 300),),
     (Part("callers-grpc", "callers --only grpc", 120),),
     (Part("callers-http", "callers --only http", 140),),
     (

@@ -336,7 +336,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "short-leases": format_short_leases,
     "handovers": format_handovers,
     "callers": lambda records: callers.format_events(combine(records, "callers")),
-    "host-loss": lambda records: callers.format_host_loss(get(records, "host-loss")),
     "router-throughput": lambda records: callers.format_throughput(combine(records, "callers")),
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),
     "pools": lambda records: pools.format_table(combine(records, "pools")),
