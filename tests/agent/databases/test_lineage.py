@@ -212,8 +212,8 @@ def test_a_stall_during_a_mark_does_not_end_continuity(tmp_path, monkeypatch):
     def write_late(*arguments):
         monkeypatch.undo()
         time.sleep(2 * continuity.TOLERANCE_NS / 1e9)
-        return os.write(*arguments)
+        return os.pwrite(*arguments)
 
-    monkeypatch.setattr(os, "write", write_late)
+    monkeypatch.setattr(os, "pwrite", write_late)
     continuity.mark(tmp_path)
     assert continuity.unchanged(tmp_path)

@@ -28,13 +28,6 @@ def _identity(status: os.stat_result) -> str:
 
 def mark(data: Path) -> None:
     """Rewrites the file. After a failure, the next agent treats the data as unverified."""
-    for _ in range(ATTEMPTS):
-        _write(data)
-        if unchanged(data):
-            return
-
-
-def _write(data: Path) -> None:
     with suppress(OSError):
         access = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
         file = os.open(data / Flag.VERIFIED, access, 0o600)
@@ -43,8 +36,11 @@ def _write(data: Path) -> None:
                 return
             # Backup tools that run as the server's user must be able to read it.
             os.fchown(file, data.stat().st_uid, -1)
-            status = os.fstat(file)
-            os.write(file, f"{_identity(status)} {status.st_ctime_ns:020}\n".encode())
+            for _ in range(ATTEMPTS):
+                status = os.fstat(file)
+                os.pwrite(file, f"{_identity(status)} {status.st_ctime_ns:020}\n".encode(), 0)
+                if os.fstat(file).st_ctime_ns - status.st_ctime_ns < TOLERANCE_NS:
+                    return
         finally:
             os.close(file)
 
