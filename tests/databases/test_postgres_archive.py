@@ -230,7 +230,8 @@ def test_other_ways_to_archive(cluster, method):
             pytest.skip("this pgBackRest is older than the server")
 
     def archived(names):
-        return all(any(store.rglob(f"{name}*")) for name in names)
+        complete = [file.name for file in store.rglob("*") if file.suffix != ".tmp"]
+        return all(any(file.startswith(name) for file in complete) for name in names)
 
     first = write_segments(a, 1)
     wait_for(lambda: archived(first))
