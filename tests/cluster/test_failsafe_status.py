@@ -41,8 +41,10 @@ async def test_the_recommended_commands_end_a_wait_and_an_exposure(tmp_path):
             refused = await invoke_coordctl(cluster, "failover g --to b --now")
             assert refused.exit_code != 0
             assert "an earlier primary that is still running" in refused.output
+            await asyncio.sleep(2)  # After more than a lease, the failover's duration is unknown.
             assert (await invoke_coordctl(cluster, "failover g --to b --now --yes")).exit_code == 0
             await until_page_has(node, "/v1/groups/g", "coordctl member remove g a")
+            await until_page_has(node, "/metrics", 'coord_last_failover_seconds{group="g"} NaN')
             assert "CoordFailsafeNotReady" in await firing_alerts(cluster)
             assert (await invoke_coordctl(cluster, "member remove g a")).exit_code == 0
             await until_page_has(node, "/metrics", READY)

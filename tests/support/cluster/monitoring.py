@@ -35,8 +35,8 @@ async def firing_alerts(cluster):
             r"^(coord_\w+)(?:\{(.*)\})? (\S+)$", (await get(node, "/metrics"))[1], re.M
         ):
             selector = f'{name}{{job="coord",instance="{node.name}",{labels}}}'
-            value = "1e9" if value == "+Inf" else f"{float(value):f}"
-            series.append({"series": selector, "values": f"{value}x20"})
+            # promtool's notation for a repeated value, such as 1x20, takes neither NaN nor Inf.
+            series.append({"series": selector, "values": " ".join([value] * 21)})
     query = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "20m"}
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
     file = cluster.folder / "alerts_test.yml"
