@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tools import polling
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 from tools.harness.wal_archive import WalArchive, close_segment
@@ -104,6 +105,8 @@ def test_the_primary_fetches_what_only_a_former_primary_has(make_cluster, rejoin
     archive.set(failing=True, strict=True)
     before_clone = write_segments(a, 2)
     b.start()
+    polling.wait_for(lambda: "program as standby" in b.log(), timeout_s=75, interval_s=0.005)
+    assert any(b.home.glob("data.coord/unarchived/*/archive.json")), "it may take over at once"
     cluster.wait_for_standby(b, a)
     b.stop()
     diverged = write_segments(a, 2)

@@ -287,7 +287,7 @@ class PostgresDriver(DatabaseDriver):
                 await self._start_standby("", candidate=True)
             case Step.START_STANDBY:
                 if facts.kept_wal:
-                    await self._archive.note_rejoin()
+                    await self._archive.note_rejoin(facts.upstream)
                 await self._start_standby(facts.upstream)
             case Step.WAIT_FOR_SOURCE:
                 raise RetryLater(f"no primary to copy from: {facts.source_problem}")

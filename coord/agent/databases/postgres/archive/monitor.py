@@ -141,13 +141,19 @@ class ArchiveMonitor(Monitor):
 
         await self._write(keep)
 
-    async def note_rejoin(self) -> None:
-        """Call after `keep` and the rewind or clone, which bring the primary's marks."""
+    async def note_rejoin(self, primary: str) -> None:
+        """Call after `keep` and the rewind or clone, which bring the primary's marks. A new clone
+        learns here what is archived, because it may take over before its first check."""
+        if self._primary is None:  # `keep` found no data that archive.
+            with suppress(Unavailable):
+                await self.keep(primary)
 
         def settle() -> None:
             if not (found := self._open_stopped()) or not self._server.is_standby:
                 return
             store, source = found[0], self._primary
+            if source:
+                self._learn(store, source)
             ready = store.listing().ready
             if self._configured_mode() != ALWAYS:
                 store.mark(ready, DONE)  # Otherwise a promotion would archive them again.
