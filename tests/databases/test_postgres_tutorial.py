@@ -32,7 +32,8 @@ def test_the_tutorial_keeps_an_order_through_a_switchover(cluster):
     )
     log = cluster.dir / "example.log"
     try:
-        wait_for(lambda: "PGPASSWORD" in log.read_text(), "the example prints its variables")
+        # The example has a deadline for each step, and then exits with the agents' logs.
+        wait_for(lambda: "PGPASSWORD" in log.read_text() or example.poll() is not None, timeout=280)
         assert "lost: 0\n" in log.read_text()
         exports = re.findall(r"^export .*\n", log.read_text(), re.M)
         path = f"{Path(sys.executable).parent}:{cluster.bin}:{os.environ['PATH']}"
