@@ -1,5 +1,6 @@
 """The WAL archive stays complete across changes of role, or `status` says that it is not."""
 
+import json
 import re
 import shlex
 import shutil
@@ -106,7 +107,8 @@ def test_the_primary_fetches_what_only_a_former_primary_has(make_cluster, rejoin
     before_clone = write_segments(a, 2)
     b.start()
     polling.wait_for(lambda: "program as standby" in b.log(), timeout_s=75, interval_s=0.005)
-    assert any(b.home.glob("data.coord/unarchived/*/archive.json")), "it may take over at once"
+    (record,) = b.home.glob("data.coord/unarchived/*/archive.json")
+    assert json.loads(record.read_text())["archived"], "it may take over before its first check"
     cluster.wait_for_standby(b, a)
     b.stop()
     diverged = write_segments(a, 2)
