@@ -23,6 +23,7 @@ from tools.chaos.databases.closed_sessions import (
     sessions_of,
 )
 from tools.harness.databases import SQL_ERRORS, TIMEOUT_S, wait_for
+from tools.harness.processes import raise_priority
 from tools.harness.servers import GROUP
 from tools.polling import eventually
 
@@ -273,6 +274,8 @@ def test_a_switchover_cuts_no_transaction_of_a_routers_callers(cluster):
     )
     wait_for(lambda: a.connect(port=port)).close()
     wait_for(lambda: "registered as" in (cluster.dir / "router.log").read_text())
+    # Nine writers would get more of a busy CPU than replay, and a lagging successor is refused.
+    raise_priority([b.process.pid])
     clients = busy_clients(a, 4, port=port) + busy_clients(a, 4, 0.005, port=port)
     clients.append(Client(a.connect(port=port), ("BEGIN", INSERT, sleep(cluster, 1), "COMMIT")))
     moved = cluster.coordctl("switchover", GROUP, "--to", b.name)

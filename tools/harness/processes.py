@@ -13,6 +13,7 @@ from coord.errors import Unavailable
 from tools.polling import eventually
 
 COORDCTL = (sys.executable, "-c", "from coord.cli.main import main; main()")
+HIGH_PRIORITY = -10
 
 
 @asynccontextmanager
@@ -65,6 +66,17 @@ def kill_with_descendants(pids: Iterable[int]) -> set[int]:
         found = with_descendants(stopped) - stopped
     _signal(stopped, signal.SIGKILL)
     return stopped
+
+
+def raise_priority(pids: Iterable[int]) -> None:
+    """Let these processes and their descendants have the CPU first. Only root can do that."""
+    for pid in with_descendants(pids):
+        with suppress(OSError):
+            for thread in os.listdir(f"/proc/{pid}/task"):
+                with suppress(ProcessLookupError):
+                    os.setpriority(os.PRIO_PROCESS, int(thread), HIGH_PRIORITY)
+            if os.getsid(pid) == pid:  # Linux may first share the CPU among sessions.
+                Path(f"/proc/{pid}/autogroup").write_text(str(HIGH_PRIORITY))
 
 
 def _signal(pids: set[int], number: signal.Signals) -> None:
