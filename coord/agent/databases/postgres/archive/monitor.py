@@ -144,7 +144,7 @@ class ArchiveMonitor(Monitor):
     async def note_rejoin(self, primary: str) -> None:
         """Call after `keep` and the rewind or clone, which bring the primary's marks. A new clone
         learns here what is archived, because it may take over before its first check."""
-        if self._primary is None:  # `keep` found no data that archive.
+        if self._primary is None:  # There were no data before the clone, or archiving was off.
             with suppress(Unavailable):
                 await self.keep(primary)
 
