@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from tools.chaos.agents import CLONE, LEASE_S, AgentHost, send_signal
-from tools.chaos.faults import Fault, cut_off, disk_full, log_blocked
+from tools.chaos.faults import Fault, cut_off, descriptors, disk_full, log_blocked
 from tools.chaos.testbed import Testbed
 
 PROCESSES = ("agent", "parent", "guardian")
@@ -110,7 +110,7 @@ def _exhausted(host: AgentHost, limit: int, pids: Sequence[int]) -> Iterator[Non
 
 
 def _first_free_descriptor(pid: int) -> int:
-    used = {int(link.name) for link in Path(f"/proc/{pid}/fd").iterdir()}
+    used = descriptors(pid)
     return min(set(range(len(used) + 1)) - used)
 
 

@@ -58,19 +58,20 @@ async def frozen(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIter
 
 
 @contextmanager
-def limited(testbed: Testbed, victim: str, limit: int, maximum: int) -> Iterator[None]:
-    pid = testbed.pid(victim)
+def limited(pid: int, limit: int, usage: Callable[[int], int], spare: int = 0) -> Iterator[None]:
+    """Lower a process's soft limit to its current usage plus `spare`.
+
+    Does nothing to a process that has exited: a fault of the whole cluster may kill it at any time.
+    """
+    original = None
+    if pid:
+        with suppress(ProcessLookupError, FileNotFoundError):
+            soft, hard = usage(pid) + spare, resource.prlimit(pid, limit)[1]
+            original = resource.prlimit(pid, limit, (min(soft, hard) if hard >= 0 else soft, hard))
     try:
-        original = resource.prlimit(pid, limit) if pid else (0, 0)
-        if pid:
-            resource.prlimit(
-                pid,
-                limit,
-                (min(maximum, original[1]) if original[1] >= 0 else maximum, original[1]),
-            )
         yield
     finally:
-        if pid:
+        if original:
             with suppress(ProcessLookupError):
                 resource.prlimit(pid, limit, original)
 
@@ -80,9 +81,15 @@ async def out_of_descriptors(
     testbed: Testbed, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
     """It cannot open files or accept connections."""
-    pid = testbed.pid(victim)
-    with limited(testbed, victim, resource.RLIMIT_NOFILE, len(os.listdir(f"/proc/{pid}/fd"))):
+    with limited(testbed.pid(victim), resource.RLIMIT_NOFILE, lambda pid: len(descriptors(pid))):
         yield
+
+
+def descriptors(pid: int) -> set[int]:
+    try:
+        return set(map(int, os.listdir(f"/proc/{pid}/fd")))
+    except PermissionError:  # The directory of a process that has exited belongs to root.
+        raise ProcessLookupError(pid) from None
 
 
 @asynccontextmanager
@@ -91,9 +98,9 @@ async def out_of_memory(testbed: Testbed, victim: str, rng: random.Random) -> As
 
     A node is also flooded, so that it has to allocate.
     """
-    maximum = data_bytes(testbed.pid(victim)) + rng.randrange(1 << 20)
+    spare = rng.randrange(1 << 20)
     async with AsyncExitStack() as stack:
-        stack.enter_context(limited(testbed, victim, resource.RLIMIT_DATA, maximum))
+        stack.enter_context(limited(testbed.pid(victim), resource.RLIMIT_DATA, data_bytes, spare))
         if victim in testbed.nodes:
             await stack.enter_async_context(flooded(testbed, victim, rng))
         yield
@@ -107,7 +114,10 @@ async def out_of_memory(testbed: Testbed, victim: str, rng: random.Random) -> As
 def data_bytes(pid: int) -> int:
     """Return the usage that RLIMIT_DATA limits."""
     with open(f"/proc/{pid}/status") as status:
-        return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmData"))
+        for line in status:
+            if line.startswith("VmData"):
+                return int(line.split()[1]) * 1024
+    raise ProcessLookupError(pid)  # It has released its memory, and is not reaped yet.
 
 
 @asynccontextmanager
