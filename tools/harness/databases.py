@@ -28,7 +28,7 @@ from coord.api.v1.member_pb2 import HeirsRequest
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.daemon.local import _ENDS_WITH_PARENT, BLOCK, LOOPBACK, _reserve_ports
 from tools import polling
-from tools.harness import locales
+from tools.harness import locales, shared_memory
 from tools.harness.processes import kill_with_descendants, live_processes
 from tools.harness.servers import (
     GROUP,
@@ -293,6 +293,7 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         kill_trees(*self._processes)
         self._reservations.close()
+        shared_memory.remove_segments(self.dir)
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def _reserved_ports(self) -> Iterator[int]:
