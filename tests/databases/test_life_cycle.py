@@ -163,7 +163,11 @@ def wait_until_locked_out(site, *names):
 def test_a_deployment_replaces_certificates_that_admit_no_login(site):
     site.deploy()
     primary = site.run("role orders").strip()
-    expired = pki.leaf(pki.authority("ca"), days=(-2, -1))
+    if site.cluster.database == "mysql":  # It loads only a certificate that is still valid.
+        ca = pki.load_authority(site.directory / "certs")
+        expired = pki.leaf(ca, hosts=ADDRESSES.split(), days=(-2, 20 / 86400))
+    else:
+        expired = pki.leaf(pki.authority("ca"), days=(-2, -1))
     site.hosts.path(primary, "/etc/coord-orders/database.crt").write_bytes(expired.pem)
     site.hosts.path(primary, "/etc/coord-orders/database.key").write_bytes(expired.key)
     site.hosts.systemctl(primary, "reload", "coord-agent@orders.service")

@@ -38,6 +38,13 @@ def authority(name, issuer=None, **options):
     return _issue(name, issuer, [(x509.BasicConstraints(True, None), True)], **options)
 
 
+def load_authority(folder):
+    return Issued(
+        x509.load_pem_x509_certificate((folder / "ca.crt").read_bytes()),
+        serialization.load_pem_private_key((folder / "ca.key").read_bytes(), None),
+    )
+
+
 def leaf(issuer, name="n1", hosts=("n1", "127.0.0.1"), usages=(SERVER, CLIENT), **options):
     """With an empty `name`, the certificate has no subject."""
     names = [
