@@ -10,8 +10,6 @@ from dataclasses import replace
 from functools import cache
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from coord.config.schema import Latencies
 from coord.daemon.local import _reserve_ports
@@ -205,10 +203,7 @@ def test_an_upgrade_waits_for_a_majority_continues_and_moves_no_primary(site, ne
 
 def test_an_upgrade_replaces_node_certificates_that_have_expired(site, newer_coordctl):
     before, certs = site.primary(), site.directory / "certs"
-    authority = pki.Issued(
-        x509.load_pem_x509_certificate((certs / "ca.crt").read_bytes()),
-        load_pem_private_key((certs / "ca.key").read_bytes(), None),
-    )
+    authority = pki.load_authority(certs)
     for host, address in zip(NODES, ADDRESSES, strict=True):
         expiring = pki.leaf(authority, host, (host, address), days=(-1, 4 / 86400))
         site.hosts.path(host, f"/etc/coord/certs/{host}.crt").write_bytes(expiring.pem)
