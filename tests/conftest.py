@@ -13,7 +13,8 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # It must precede the first import of a helper.
 pytest.register_assert_rewrite("tests.support")
 
-from coord.system.logqueue import stderr  # noqa: E402
+from coord.client.locks.connections import connections  # noqa: E402
+from coord.system.logqueue import sdk_queue, stderr  # noqa: E402
 from tests.support import crashes, forking, scheduling, tiers  # noqa: E402
 from tests.support.requirements import require  # noqa: E402
 
@@ -78,10 +79,19 @@ def _default_logging():
     root.setLevel(level)
 
 
+@pytest.fixture(autouse=True)
+def _closed_lock_connections():
+    """A lock's connection would stay open for a minute, and warn that its TLS files are gone."""
+    yield
+    connections.before_fork()
+
+
 @pytest.fixture
 def caplog(caplog):
-    """An earlier test's unfinished task logs an error when it is collected, whenever that is."""
+    """An earlier test's unfinished task logs an error when it is collected, whenever that is.
+    The SDK may also still have lines of that test in its queue."""
     gc.collect()
+    sdk_queue.flush(30)
     return caplog
 
 

@@ -69,7 +69,6 @@ COORDCTL = Path(sys.executable).with_name("coordctl")
 def running():
     with coord.testing.Cluster(nodes=1, groups=[], settings=SETTINGS) as cluster:
         yield cluster
-    connections.before_fork()
 
 
 @pytest.fixture(autouse=True)
@@ -443,7 +442,6 @@ def test_uses_share_one_stream_and_leave_nothing_behind():
         routes = sum(len(one._by_session) + len(one._by_request_id) for one in streams)
         return kept, streams, routes, threading.active_count()
 
-    connections.before_fork()
     use()
     kept, streams, _, threads = measure()
     for _ in range(50):

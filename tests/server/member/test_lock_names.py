@@ -1,12 +1,10 @@
 """What nodes keep of lock names, and how the SDK reports their limit."""
 
-import asyncio
 import gc
 
 import pytest
 
 import coord
-from coord.client.locks.connections import connections
 from coord.core.fsm import locks
 from coord.errors import TooMuch
 from coord.server.member.sessions import SessionCommands
@@ -22,7 +20,6 @@ async def lock():
         cluster.clock.resume()
         options = {"endpoints": cluster.leader.endpoint, "discover": False, "create": True}
         yield lambda name, **more: coord.lock(name, **options, **more)
-        await asyncio.to_thread(connections.before_fork)
 
 
 async def test_no_table_of_a_node_keeps_the_names_of_unused_locks(lock):
