@@ -86,6 +86,7 @@ RELEASES = (
     Release("86be2ee", level=5),
     Release("546d071", level=8),
     Release("4e43bc5", level=11),
+    Release("916a991", level=12),
 )
 """Oldest first."""
 
