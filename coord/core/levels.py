@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
-FEATURE_LEVEL = 12
+FEATURE_LEVEL = 13
 """The highest level that this version supports."""
 
 ALWAYS = 0
@@ -61,6 +61,8 @@ CLAIM_LEVEL = 12
 """A session can be claimed under an alias, and keeps its terms."""
 MANY_HOLDS_LEVEL = 12
 """Minimum holds have limits of their own."""
+LOCK_LEASE_LEVEL = 13
+"""A lock can choose its lease in a temporary group."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""

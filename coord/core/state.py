@@ -213,6 +213,8 @@ class Opening:
     lock: LockMode = field_since(levels.LOCK_LEVEL, LockMode.NONE)
     create: bool = field_since(levels.LOCK_OPTIONS_LEVEL, False)
     """A lock asks for a temporary group if there is none."""
+    lease_ms: int = field_since(levels.LOCK_LEASE_LEVEL, 0)
+    """The lease of such a lock while its group is temporary. 0: the default."""
     min_hold_ms: int = field_since(levels.LOCK_OPTIONS_LEVEL, 0)
 
 

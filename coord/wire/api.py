@@ -27,7 +27,7 @@ from coord.core.ids import (
 from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.core.serving import slot_state, state_detail, successor_state
 from coord.core.slo import summarize_delays
-from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
+from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, Setting, SettingKind
 from coord.core.state import (
     Audit,
     Cause,
@@ -133,6 +133,10 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
     min_hold_ms = duration_from_proto(request.min_hold) if request.HasField("min_hold") else 0
     if not 0 <= min_hold_ms <= MIN_HOLD_MAX_MS:
         raise InvalidArgument("min_hold must be from 0 to 7 days", field="min_hold")
+    is_chosen = request.lock and request.create and request.HasField("lease")
+    lease_ms = duration_from_proto(request.lease) if is_chosen else 0
+    if lease_ms and lease_ms < LEASE_MIN_MS:
+        raise InvalidArgument(f"lease must be at least {LEASE_MIN_MS} ms", field="lease")
     # A token of the wrong length is treated like a wrong one: the session does not resume.
     token = request.resume_token
     resume = token if len(token) in (SESSION_ID_BYTES, ALIAS_BYTES) else b""
@@ -157,6 +161,7 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         resume=SessionId(resume),
         lock=LockMode(request.lock),
         create=request.create,
+        lease_ms=lease_ms,
         min_hold_ms=0 if request.withdrawn else min_hold_ms,
     )
 

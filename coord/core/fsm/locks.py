@@ -41,6 +41,12 @@ def open_any_session(txn: Transaction, command: Open) -> Outcome:
             f"'{group.name}' is only the temporary group of a lock; for a service, create it "
             f"with: coordctl group create {group.name}",
         )
+    if group and group.temporary and opening.lease_ms > txn.state.settings.lease_max_ms:
+        return rejected(
+            "InvalidArgument",
+            f"the lock '{group.name}' asks for a lease of {opening.lease_ms} ms, but lease_max is "
+            f"{txn.state.settings.lease_max_ms} ms; shorten the lease, or raise that setting",
+        )
     may_be_refused = opening.lock == LockMode.NO_WAIT and group and not group.deleting
     if may_be_refused and (reason := _why_not_free(txn, opening, command.holds_ended)):
         return rejected("Conflict", f"the lock '{opening.group}' is not free: {reason}")

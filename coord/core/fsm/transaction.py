@@ -173,7 +173,8 @@ class Transaction:
         state = self.state
         group = state.groups[opening.group]
         state.last_handle += 1
-        lease_ms = group.spec.lease_ms or state.settings.lease_default_ms
+        chosen_ms = opening.lease_ms if group.temporary else 0
+        lease_ms = chosen_ms or group.spec.lease_ms or state.settings.lease_default_ms
         session = Session(
             handle=Handle(state.last_handle),
             id=opening.id,

@@ -5,7 +5,7 @@ generators with a fixed seed give every process the same ids. If nothing else do
 first to use its answer gets the session (see `coord.core.claims`).
 
 A lock's holder works without using its answer first. So only the copy that opened the session gets
-it, unless the request is from the SDK, whose copies are always retries.
+it, unless its request id is known to be random, which makes every copy a retry.
 """
 
 import re
@@ -58,19 +58,20 @@ def _is_last_accepted(state: State, command: Open) -> bool:
 
 def is_sdk_lock(opening: Opening, request_id: str) -> bool:
     """Whether the request has exactly the form that the SDK and `coordctl lock` give it. In every
-    release, their request ids are 128 bits from the operating system's random source."""
+    release, their request ids are 128 bits from the operating system's random source, but before
+    0.5.0 they do not declare that."""
     # Every release that sets `lock` also names its host clock.
     has_form = is_unmarked_use(opening) and bool(opening.host_clock or not opening.lock)
     return has_form and re.fullmatch("[0-9a-f]{32}", request_id) is not None
 
 
 def check_same_process(
-    state: State, found: Session | Opening, opening: Opening, *, from_sdk: bool
+    state: State, found: Session | Opening, opening: Opening, *, is_retry: bool
 ) -> None:
     """Raises AlreadyExists if another process has asked for this session, or may be using it. A
     process that knows its session ignores the answer to a late copy of its request."""
     in_use = is_alias(found.id) or (isinstance(found, Session) and is_in_use(state, found))
-    in_use |= bool(found.lock) and found.id != opening.id and not from_sdk
+    in_use |= bool(found.lock) and found.id != opening.id and not is_retry
     identities = {found.identity, opening.identity} - {""}
     if in_use or len(identities) > 1 or _description(found) != _description(opening):
         where = " ".join(filter(None, (found.address, found.incarnation))) or "an unnamed place"

@@ -160,8 +160,8 @@ class SessionCommands:
             found = session_of_request(self._coordinator.state, command, outcome)
         check_owner(found)
         try:
-            from_sdk = is_sdk_lock(opening, request_id)
-            check_same_process(self._coordinator.state, found, opening, from_sdk=from_sdk)
+            is_retry = request.random_request_id or is_sdk_lock(opening, request_id)
+            check_same_process(self._coordinator.state, found, opening, is_retry=is_retry)
         except AlreadyExists as refusal:
             if request.withdrawn:
                 raise SessionLost("the request for a session was withdrawn") from None

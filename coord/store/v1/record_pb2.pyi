@@ -194,7 +194,7 @@ class Session(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., not_serving: _Optional[str] = ..., not_serving_since_ms: _Optional[int] = ..., lock: bool = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
 
 class Opening(_message.Message):
-    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving", "lock", "create", "min_hold_ms")
+    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock", "reports_serving", "lock", "create", "min_hold_ms", "lease_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -216,6 +216,7 @@ class Opening(_message.Message):
     LOCK_FIELD_NUMBER: _ClassVar[int]
     CREATE_FIELD_NUMBER: _ClassVar[int]
     MIN_HOLD_MS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     group: str
     member: str
@@ -237,7 +238,8 @@ class Opening(_message.Message):
     lock: int
     create: bool
     min_hold_ms: int
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., lock: _Optional[int] = ..., create: bool = ..., min_hold_ms: _Optional[int] = ...) -> None: ...
+    lease_ms: int
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ..., reports_serving: bool = ..., lock: _Optional[int] = ..., create: bool = ..., min_hold_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing", "passed_over_at_ms", "passed_over_ms")

@@ -10,7 +10,7 @@ from coord.core.events import GroupChanged
 from coord.core.fsm import admin, locks
 from coord.core.fsm.restore import restore_state
 from coord.core.ids import NO_SESSION
-from coord.core.levels import LOCK_OPTIONS_LEVEL, MANY_HOLDS_LEVEL
+from coord.core.levels import LOCK_LEASE_LEVEL, LOCK_OPTIONS_LEVEL, MANY_HOLDS_LEVEL
 from coord.core.planning import planner
 from coord.core.planning.explain import explain
 from coord.core.planning.min_holds import MinHoldTimers
@@ -64,6 +64,34 @@ def test_a_temporary_group_lasts_until_its_last_use_has_closed_or_expired():
     assert cluster.primary() == "b"
     cluster.advance_ms(1200)
     assert cluster.is_empty()
+
+
+def test_each_use_of_a_temporary_group_has_the_lease_that_it_chose():
+    cluster = Locks(LOCK_LEASE_LEVEL)
+    cluster.take("a", lease_ms=5000)
+    cluster.take("b", LockMode.WAIT)
+    assert cluster.session("b").ttl_ms == cluster.state.settings.lease_default_ms
+    cluster.advance_ms(4900)
+    assert cluster.primary() == "a"
+    cluster.advance_ms(300)
+    assert cluster.is_empty()
+
+
+def test_a_lease_above_the_maximum_is_refused_and_leaves_no_group():
+    cluster = Locks(LOCK_LEASE_LEVEL)
+    longest_ms = cluster.state.settings.lease_max_ms
+    assert "lease_max" in cluster.take("a", lease_ms=longest_ms + 1).message
+    assert cluster.is_empty()
+    assert not cluster.take("a", lease_ms=longest_ms).error
+
+
+@pytest.mark.parametrize("permanent", [False, True])
+def test_a_chosen_lease_is_ignored_in_a_permanent_group_and_below_its_level(permanent):
+    cluster = Locks(LOCK_LEASE_LEVEL if permanent else LOCK_LEASE_LEVEL - 1)
+    if permanent:
+        cluster.apply(c.PutGroup(request_id="r", name=cluster.group, spec=GroupSpec()))
+    cluster.take("a", lease_ms=10**9)
+    assert cluster.session("a").ttl_ms == cluster.state.settings.lease_default_ms
 
 
 def test_terms_rise_across_removal_snapshot_rollback_restore_and_creation():

@@ -9,7 +9,7 @@ from coord.api.v1 import failsafe_pb2
 from coord.api.v1 import member_pb2 as pb
 from coord.config.access import Role
 from coord.core.commands import Ending, RaiseLevel, Release, Transfer
-from coord.core.levels import FAILSAFE_LEVEL, LINEAGE_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
 from coord.core.state import Cause, Lineage, Session
 from coord.errors import (
     AlreadyExists,
@@ -88,6 +88,21 @@ async def test_a_second_process_with_the_same_request_id_neither_gets_nor_ends_t
     with pytest.raises(SessionLost):
         await node.open(**second, withdrawn=True)
     assert await node.open(**first) == session
+
+
+async def test_a_locks_retry_gets_its_session_only_if_its_request_id_is_declared_random(node):
+    node.state.feature_level = LOCK_LEVEL
+    request = {"request_id": "r", "lock": pb.LOCK_MODE_NO_WAIT}
+    await node.open("b", request_id="r", lock=pb.LOCK_MODE_WAIT)
+    with pytest.raises(AlreadyExists):
+        await node.open("b", request_id="r", lock=pb.LOCK_MODE_WAIT)
+    node.end(node.state.session_of("g", "b"))
+
+    session = await node.open(**request, random_request_id=True)
+    assert await node.open(**request, random_request_id=True) == session
+    with pytest.raises(SessionLost):
+        await node.open(**request, random_request_id=True, withdrawn=True)
+    assert not node.state.sessions
 
 
 async def test_an_identical_request_does_not_get_a_session_that_is_in_use(node):

@@ -155,9 +155,10 @@ def watch(host, name):
         follower.expect("member='other'")
 
 
-@runs("test_service.py")
+@runs("test_service.py", "test_reports.py")
 def testing_helpers(host, name):
-    assert "2 passed" in host.start("-m", "pytest", "--basetemp=temporary", name).finish()
+    passed = f"{host.read(name).count('def test_')} passed"
+    assert passed in host.start("-m", "pytest", "--basetemp=temporary", name).finish()
 
 
 @runs("lock-0.py lock-1.py lock-2.py")

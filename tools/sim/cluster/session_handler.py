@@ -206,7 +206,7 @@ class SessionHandler(MemberStream):
         state = self._node.replica.state
         try:
             session = session_of_request(state, command, outcome)
-            check_same_process(state, session, command.opening, from_sdk=True)
+            check_same_process(state, session, command.opening, is_retry=True)
         except (AlreadyExists, SessionLost) as refusal:
             return refusal
         self._answered.setdefault(session.id, id_for_copy(state, session, command.opening))

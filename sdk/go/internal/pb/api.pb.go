@@ -807,6 +807,8 @@ type Open struct {
 	Lock                LockMode               `protobuf:"varint,30,opt,name=lock,proto3,enum=coord.gosdk.LockMode" json:"lock,omitempty"`
 	Create              bool                   `protobuf:"varint,31,opt,name=create,proto3" json:"create,omitempty"`
 	MinHold             *durationpb.Duration   `protobuf:"bytes,32,opt,name=min_hold,json=minHold,proto3" json:"min_hold,omitempty"`
+	RandomRequestId     bool                   `protobuf:"varint,33,opt,name=random_request_id,json=randomRequestId,proto3" json:"random_request_id,omitempty"`
+	Lease               *durationpb.Duration   `protobuf:"bytes,34,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -991,6 +993,20 @@ func (x *Open) GetCreate() bool {
 func (x *Open) GetMinHold() *durationpb.Duration {
 	if x != nil {
 		return x.MinHold
+	}
+	return nil
+}
+
+func (x *Open) GetRandomRequestId() bool {
+	if x != nil {
+		return x.RandomRequestId
+	}
+	return false
+}
+
+func (x *Open) GetLease() *durationpb.Duration {
+	if x != nil {
+		return x.Lease
 	}
 	return nil
 }
@@ -2369,7 +2385,7 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\x10ListNodesRequest\x12\x1b\n" +
 	"\x13renewed_certificate\x18\x01 \x01(\f\"@\n" +
 	"\x11ListNodesResponse\x12+\n" +
-	"\x06header\x18\x01 \x01(\v2\x1b.coord.gosdk.ResponseHeader\"\x9d\x04\n" +
+	"\x06header\x18\x01 \x01(\v2\x1b.coord.gosdk.ResponseHeader\"\xe2\x04\n" +
 	"\x04Open\x12\r\n" +
 	"\x05group\x18\x01 \x01(\t\x12\x0e\n" +
 	"\x06member\x18\x02 \x01(\t\x12\x12\n" +
@@ -2396,7 +2412,9 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\twithdrawn\x18\x13 \x01(\b\x12#\n" +
 	"\x04lock\x18\x1e \x01(\x0e2\x15.coord.gosdk.LockMode\x12\x0e\n" +
 	"\x06create\x18\x1f \x01(\b\x12+\n" +
-	"\bmin_hold\x18  \x01(\v2\x19.google.protobuf.Duration\x1a-\n" +
+	"\bmin_hold\x18  \x01(\v2\x19.google.protobuf.Duration\x12\x19\n" +
+	"\x11random_request_id\x18! \x01(\b\x12(\n" +
+	"\x05lease\x18\" \x01(\v2\x19.google.protobuf.Duration\x1a-\n" +
 	"\vLabelsEntry\x12\v\n" +
 	"\x03key\x18\x01 \x01(\t\x12\r\n" +
 	"\x05value\x18\x02 \x01(\t:\x028\x01\"A\n" +
@@ -2599,32 +2617,33 @@ var file_coord_gosdk_api_proto_depIdxs = []int32{
 	31, // 18: coord.gosdk.Open.labels:type_name -> coord.gosdk.Open.LabelsEntry
 	0,  // 19: coord.gosdk.Open.lock:type_name -> coord.gosdk.LockMode
 	33, // 20: coord.gosdk.Open.min_hold:type_name -> google.protobuf.Duration
-	24, // 21: coord.gosdk.Beats.beats:type_name -> coord.gosdk.Beat
-	25, // 22: coord.gosdk.Released.slot_terms:type_name -> coord.gosdk.SlotTerm
-	33, // 23: coord.gosdk.Released.unrenewed_for:type_name -> google.protobuf.Duration
-	26, // 24: coord.gosdk.ResponseHeader.node_list:type_name -> coord.gosdk.NodeList
-	33, // 25: coord.gosdk.Opened.lease:type_name -> google.protobuf.Duration
-	33, // 26: coord.gosdk.Opened.heartbeat:type_name -> google.protobuf.Duration
-	32, // 27: coord.gosdk.OpenFailed.metadata:type_name -> coord.gosdk.OpenFailed.MetadataEntry
-	27, // 28: coord.gosdk.Acks.acks:type_name -> coord.gosdk.Ack
-	33, // 29: coord.gosdk.Acks.election_reserve:type_name -> google.protobuf.Duration
-	25, // 30: coord.gosdk.Roles.owned:type_name -> coord.gosdk.SlotTerm
-	28, // 31: coord.gosdk.Roles.failsafe:type_name -> coord.gosdk.FailsafeRoles
-	33, // 32: coord.gosdk.Roles.release_timeout:type_name -> google.protobuf.Duration
-	33, // 33: coord.gosdk.Roles.drain_timeout:type_name -> google.protobuf.Duration
-	33, // 34: coord.gosdk.Roles.prepare_timeout:type_name -> google.protobuf.Duration
-	33, // 35: coord.gosdk.Roles.request_timeout:type_name -> google.protobuf.Duration
-	25, // 36: coord.gosdk.ReleaseRequested.slot_term:type_name -> coord.gosdk.SlotTerm
-	33, // 37: coord.gosdk.ReleaseRequested.timeout:type_name -> google.protobuf.Duration
-	29, // 38: coord.gosdk.Group.slots:type_name -> coord.gosdk.Slot
-	1,  // 39: coord.gosdk.Beat.health:type_name -> coord.gosdk.Health
-	25, // 40: coord.gosdk.Beat.taken:type_name -> coord.gosdk.SlotTerm
-	30, // 41: coord.gosdk.NodeList.ancestry:type_name -> coord.gosdk.Ancestry
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	33, // 21: coord.gosdk.Open.lease:type_name -> google.protobuf.Duration
+	24, // 22: coord.gosdk.Beats.beats:type_name -> coord.gosdk.Beat
+	25, // 23: coord.gosdk.Released.slot_terms:type_name -> coord.gosdk.SlotTerm
+	33, // 24: coord.gosdk.Released.unrenewed_for:type_name -> google.protobuf.Duration
+	26, // 25: coord.gosdk.ResponseHeader.node_list:type_name -> coord.gosdk.NodeList
+	33, // 26: coord.gosdk.Opened.lease:type_name -> google.protobuf.Duration
+	33, // 27: coord.gosdk.Opened.heartbeat:type_name -> google.protobuf.Duration
+	32, // 28: coord.gosdk.OpenFailed.metadata:type_name -> coord.gosdk.OpenFailed.MetadataEntry
+	27, // 29: coord.gosdk.Acks.acks:type_name -> coord.gosdk.Ack
+	33, // 30: coord.gosdk.Acks.election_reserve:type_name -> google.protobuf.Duration
+	25, // 31: coord.gosdk.Roles.owned:type_name -> coord.gosdk.SlotTerm
+	28, // 32: coord.gosdk.Roles.failsafe:type_name -> coord.gosdk.FailsafeRoles
+	33, // 33: coord.gosdk.Roles.release_timeout:type_name -> google.protobuf.Duration
+	33, // 34: coord.gosdk.Roles.drain_timeout:type_name -> google.protobuf.Duration
+	33, // 35: coord.gosdk.Roles.prepare_timeout:type_name -> google.protobuf.Duration
+	33, // 36: coord.gosdk.Roles.request_timeout:type_name -> google.protobuf.Duration
+	25, // 37: coord.gosdk.ReleaseRequested.slot_term:type_name -> coord.gosdk.SlotTerm
+	33, // 38: coord.gosdk.ReleaseRequested.timeout:type_name -> google.protobuf.Duration
+	29, // 39: coord.gosdk.Group.slots:type_name -> coord.gosdk.Slot
+	1,  // 40: coord.gosdk.Beat.health:type_name -> coord.gosdk.Health
+	25, // 41: coord.gosdk.Beat.taken:type_name -> coord.gosdk.SlotTerm
+	30, // 42: coord.gosdk.NodeList.ancestry:type_name -> coord.gosdk.Ancestry
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_coord_gosdk_api_proto_init() }
