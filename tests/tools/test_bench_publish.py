@@ -54,12 +54,12 @@ def test_a_repeated_part_leaves_the_others_with_their_commit_and_machine(checkou
 
 def test_the_headline_counts_failures_for_one_event():
     coord = {"postgres_sessions": {"switchover": {"failed": 60, "events": 20}}}
-    patroni = {"patroni": {"switchover": {"failed": 60, "events": 5}}}
+    patroni = {"patroni_tuned": {"switchover": {"failed": 60, "events": 5}}}
     table = TABLES["headline"](
         {"callers-postgres-sessions": make_record(coord), "callers-patroni": make_record(patroni)}
     )
-    assert "switchover | 3 requests | 12 requests | Patroni behind plain HAProxy |" in table
-    assert "host | not measured | not measured |" in table
+    assert "switchover | 3 requests | 12 requests | tuned Patroni behind plain HAProxy |" in table
+    assert "survives | not measured | not measured |" in table
 
 
 def test_the_sentence_on_lost_roles_takes_every_number_from_the_record():

@@ -290,9 +290,9 @@ def format_headline(records: Records) -> str:
         one = combine(records, "callers").get(service, {}).get(event)
         return show(one["failed"] / one["events"], "requests") if one else MISSING
 
-    def beside_patroni(event: str, service: str, title: str) -> list[str]:
-        figures = (failed(name, event) for name in ("postgres_sessions", service))
-        return [*figures, f"{title} behind plain HAProxy"]
+    def beside_patroni(event: str) -> list[str]:
+        figures = (failed(name, event) for name in ("postgres_sessions", "patroni_tuned"))
+        return [*figures, "tuned Patroni behind plain HAProxy"]
 
     def beside_etcd(path: str, unit: str, scale: float = 1) -> list[str]:
         values = (get(records, *path.format(name).split(".")) for name in ("coord", "etcd"))
@@ -301,10 +301,8 @@ def format_headline(records: Records) -> str:
     lease = get(records, "failovers", "same_lease", "coord", "lease") or MISSING
     members = show(get(records, "members-tls", "members"))
     rows = {
-        "Failures per PostgreSQL switchover": beside_patroni("switchover", "patroni", "Patroni"),
-        "Failures per lost PostgreSQL host": beside_patroni(
-            "host_loss", "patroni_tuned", "tuned Patroni"
-        ),
+        "Failures per PostgreSQL switchover": beside_patroni("switchover"),
+        "Failures per lost PostgreSQL host, if the proxy survives": beside_patroni("host_loss"),
         f"Failover after a crash, lease {lease}": beside_etcd(
             "failovers.same_lease.{}.failover_ms", "s", 0.001
         ),
