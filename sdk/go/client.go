@@ -25,10 +25,13 @@ import (
 
 // Config says how to reach a cluster. Only Endpoints is required.
 type Config struct {
-	// Endpoints has the API address of every node, as host:port, or that of a load balancer.
+	// Endpoints has the API addresses of nodes, as host:port, or that of a load balancer. The client
+	// learns the other nodes' addresses from the cluster.
 	Endpoints []string
+	// OnlyEndpoints keeps the client from using learned addresses, so that it stays behind a proxy.
+	OnlyEndpoints bool
 	// Cluster is the identity that `coordctl status` shows, as ID/UID or ID. Without it, the
-	// client stays with the first cluster that it reaches.
+	// process stays with the first cluster that it reaches at these Endpoints, also with a new client.
 	Cluster string
 	// CAFile turns TLS on. CertFile and KeyFile authenticate the client; KeyFile defaults to
 	// CertFile. All are in PEM, and may be replaced while the client runs.
@@ -64,18 +67,17 @@ type Client struct {
 	credentials atomic.Pointer[credentials] // The last usable ones.
 	reloads     chan chan struct{}
 	logs        chan func()
-	preferred   atomic.Int64  // The index of the endpoint at which new calls begin.
+	preferred   atomic.Value // The endpoint at which new calls begin.
+	cluster     *cluster
+	listChanged chan struct{}
 	surveying   chan struct{} // Full while a survey runs.
 
 	accepting, alive    context.Context // Close ends the first, waits for calls, and ends the second.
 	stopCalls, shutDown context.CancelFunc
 	calls               sync.WaitGroup
 
-	mu       sync.Mutex
-	conns    map[int]*conn // By endpoint, the connection for new calls.
-	cluster  identity
-	receipt  string
-	leaseEnd time.Duration // The latest deadline of any session.
+	mu    sync.Mutex
+	conns map[string]*conn // By endpoint, the connection for new calls.
 }
 
 // NewClient checks the configuration and reads its files. It does not connect yet.
@@ -84,9 +86,10 @@ func NewClient(config Config) (_ *Client, err error) {
 		return nil, err
 	}
 	config.Logger = cmp.Or(config.Logger, slog.Default())
-	c := &Client{config: config, cluster: parseIdentity(config.Cluster), conns: map[int]*conn{},
+	c := &Client{config: config, cluster: clusterOf(config), listChanged: make(chan struct{}, 1), conns: map[string]*conn{},
 		reloads: make(chan chan struct{}), surveying: make(chan struct{}, 1), logs: make(chan func(), 256)}
-	if config.Cluster != "" && !(validName(c.cluster.id) && (c.cluster.uid == "" || validName(c.cluster.uid))) {
+	c.preferred.Store("")
+	if named := parseIdentity(config.Cluster); config.Cluster != "" && !(validName(named.id) && (named.uid == "" || validName(named.uid))) {
 		return nil, fmt.Errorf("coord: Cluster must be ID/UID as `coordctl status` shows it, not %q", config.Cluster)
 	}
 	if err := c.initCredentials(); err != nil {
@@ -102,6 +105,10 @@ func NewClient(config Config) (_ *Client, err error) {
 	}
 	go c.renewCredentials()
 	go c.writeLogs()
+	if !config.OnlyEndpoints {
+		notify(c.listChanged) // An earlier client may have left addresses untested.
+		go c.followNodes()
+	}
 	return c, nil
 }
 
@@ -117,8 +124,7 @@ func parseEndpoints(config Config) (endpoints []string, _ error) {
 		case "http", "grpc", "tcp", "coord", "dns":
 			address = strings.Trim(rest, "/")
 		}
-		host, port, _ := net.SplitHostPort(address)
-		if _, err := strconv.ParseUint(port, 10, 16); err != nil || host == "" || strings.ContainsAny(host, "@/, ") {
+		if !isAddress(address) {
 			return nil, fmt.Errorf("coord: the endpoint %q is not of the form host:port", text)
 		}
 		if !slices.Contains(endpoints, address) {
@@ -129,6 +135,12 @@ func parseEndpoints(config Config) (endpoints []string, _ error) {
 		return nil, errors.New("coord: no endpoints: set Endpoints, or COORD_ENDPOINTS for ConfigFromEnv, which does not read COORD_CONFIG")
 	}
 	return endpoints, nil
+}
+
+func isAddress(address string) bool {
+	host, port, _ := net.SplitHostPort(address)
+	_, err := strconv.ParseUint(port, 10, 16)
+	return err == nil && host != "" && !strings.ContainsAny(host, "@/, ")
 }
 
 // Close cancels all calls, waits until their work has returned, and closes the connections. Work

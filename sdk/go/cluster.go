@@ -8,11 +8,13 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/metadata"
 
 	"coord.invalid/coord/internal/pb"
+	"coord.invalid/coord/internal/wire"
 )
 
 // identity names a cluster (rule 11). A zero field is not known yet.
@@ -36,17 +38,68 @@ func (a identity) matches(b identity) bool {
 	return a.id == b.id && (a.uid == b.uid || a.uid == "" || b.uid == "")
 }
 
-func (c *Client) identity() identity {
+// replacedBy reports whether the header is of a cluster that was restored from a.
+func (a identity) replacedBy(h *pb.ResponseHeader) bool {
+	return slices.ContainsFunc(h.GetNodeList().GetAncestry().GetAncestors(), func(name string) bool { return a.matches(parseIdentity(name)) })
+}
+
+// A cluster is what the process knows of the one that it stays with. It outlasts its clients, or a
+// program that makes a client for each job would repeat its terms in a rebuilt cluster.
+type cluster struct {
+	mu sync.Mutex // No other is locked while it is held.
+	identity
+	known    bool // Calls may begin: the user has named the UID, or a survey was answered.
+	receipt  string
+	leaseEnd time.Time // The latest deadline of any session.
+	goneAt   time.Time // When all endpoints last led to unrelated clusters. Zero once its own answers.
+	nodes    directory
+}
+
+var clusters sync.Map // By Config.Cluster and Config.Endpoints. No entry is ever removed.
+
+func clusterOf(config Config) *cluster {
+	named := parseIdentity(config.Cluster)
+	found, _ := clusters.LoadOrStore(fmt.Sprint(config.Cluster, slices.Sorted(slices.Values(config.Endpoints))),
+		&cluster{identity: named, known: named.uid != "", nodes: newDirectory(config.Endpoints)})
+	return found.(*cluster)
+}
+
+func (c *cluster) current() identity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.cluster
+	return c.identity
+}
+
+func (c *cluster) isKnown() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.known
+}
+
+func (c *cluster) stayFor(lease time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if end := time.Now().Add(lease); end.After(c.leaseEnd) {
+		c.leaseEnd = end
+	}
+}
+
+// gone returns an error if only an operator can help.
+func (c *cluster) gone() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.goneAt) > 3*time.Second {
+		return nil
+	}
+	return fmt.Errorf("%w than %v; correct the endpoints. If that cluster is gone for good, as after a rebuild, "+
+		"name its replacement with Cluster or COORD_CLUSTER and restart this program", errForeign, c.identity)
 }
 
 // withCluster adds the metadata for which another cluster refuses a call.
 func (c *Client) withCluster(ctx context.Context) context.Context {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for key, value := range map[string]string{"cluster-id": c.cluster.id, "cluster-uid": c.cluster.uid, "receipt": c.receipt} {
+	c.cluster.mu.Lock()
+	defer c.cluster.mu.Unlock()
+	for key, value := range map[string]string{"cluster-id": c.cluster.id, "cluster-uid": c.cluster.uid, "receipt": c.cluster.receipt} {
 		if value != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, "coord-"+key+"-bin", value)
 		}
@@ -55,35 +108,42 @@ func (c *Client) withCluster(ctx context.Context) context.Context {
 }
 
 // accept fails for a response of another cluster, and learns from any other.
-func (c *Client) accept(header *pb.ResponseHeader) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	seen, own := identityOf(header), c.cluster
+func (c *Client) accept(endpoint string, header *pb.ResponseHeader) error {
+	c.cluster.mu.Lock()
+	defer c.cluster.mu.Unlock()
+	seen, own := identityOf(header), c.cluster.identity
 	if seen.id == "" {
 		return nil
 	}
-	if own.id != "" && !own.matches(seen) {
+	// A rebuilt cluster has no UID at first.
+	if own.id != "" && !own.matches(seen) || own.uid != "" && seen.uid == "" && header.NodeList != nil {
 		return fmt.Errorf("%w: %v instead of %v", errForeign, seen, own)
 	}
-	c.cluster = identity{seen.id, cmp.Or(own.uid, seen.uid), max(own.epoch, seen.epoch)}
-	if r := string(header.Receipt); len(r) >= 4 && (r > c.receipt || !strings.HasPrefix(c.receipt, r[:4])) {
-		c.receipt = r
+	c.cluster.identity = identity{seen.id, cmp.Or(own.uid, seen.uid), max(own.epoch, seen.epoch)}
+	c.cluster.goneAt = time.Time{}
+	if header.NodeList != nil {
+		if node, epoch, addresses := wire.Nodes(header); c.cluster.nodes.update(endpoint, node, epoch, addresses) {
+			notify(c.listChanged)
+		}
+	}
+	if r := string(header.Receipt); len(r) >= 4 && (r > c.cluster.receipt || !strings.HasPrefix(c.cluster.receipt, r[:4])) {
+		c.cluster.receipt = r
 	}
 	return nil
 }
 
 type answer struct {
-	endpoint int
+	endpoint string
 	header   *pb.ResponseHeader
 	err      error
 }
 
-// survey asks all endpoints for their cluster. The answers are in the order of their arrival.
-func (c *Client) survey() (good, failed []answer) {
-	ctx, cancel := context.WithTimeoutCause(c.alive, 6*time.Second, errSilent)
+// survey asks endpoints for their cluster. The answers are in the order of their arrival.
+func (c *Client) survey(ctx context.Context, endpoints []string) (good, failed []answer) {
+	ctx, cancel := context.WithTimeoutCause(ctx, 6*time.Second, errSilent)
 	defer cancel()
 	answers := make(chan answer)
-	for endpoint := range c.config.Endpoints {
+	for _, endpoint := range endpoints {
 		go func() {
 			var response pb.ListNodesResponse
 			err := c.call(ctx, endpoint, func(ctx context.Context, conn *conn) error {
@@ -95,7 +155,7 @@ func (c *Client) survey() (good, failed []answer) {
 			answers <- answer{endpoint, response.Header, err}
 		}()
 	}
-	for range c.config.Endpoints {
+	for range endpoints {
 		if a := <-answers; a.err == nil {
 			good = append(good, a)
 			time.AfterFunc(500*time.Millisecond, cancel)
@@ -110,7 +170,7 @@ func (c *Client) survey() (good, failed []answer) {
 // that hangs may make it longer than any caller waits.
 func (c *Client) identify(ctx context.Context) error {
 	var f failures
-	for ctx.Err() == nil && c.identity().id == "" {
+	for ctx.Err() == nil && !c.cluster.isKnown() {
 		var failed []answer
 		done := make(chan error, 1)
 		select {
@@ -118,8 +178,8 @@ func (c *Client) identify(ctx context.Context) error {
 			go func() {
 				defer func() { <-c.surveying }()
 				var good []answer
-				if c.identity().id == "" {
-					good, failed = c.survey()
+				if !c.cluster.isKnown() {
+					good, failed = c.survey(c.alive, c.config.Endpoints)
 				}
 				done <- c.adopt(good)
 			}()
@@ -127,15 +187,15 @@ func (c *Client) identify(ctx context.Context) error {
 		}
 		select {
 		case err := <-done:
-			if err != nil || c.identity().id != "" {
+			if err != nil || c.cluster.isKnown() {
 				return err
 			}
 		case <-ctx.Done():
 			return f.explain(ctx)
 		}
 		for _, a := range failed {
-			if _, denied := f.add(c, a.endpoint, a.err); denied {
-				return a.err
+			if _, refusal := f.add(c, a.endpoint, a.err); refusal != nil {
+				return refusal
 			}
 		}
 		sleep(ctx, 500*time.Millisecond)
@@ -148,39 +208,61 @@ func (c *Client) adopt(answers []answer) error {
 	if len(answers) == 0 {
 		return nil
 	}
+	named, all := c.cluster.current(), answers
+	answers = slices.DeleteFunc(slices.Clone(all), func(a answer) bool {
+		seen := identityOf(a.header)
+		replaced := a.header.Leader == "" && slices.ContainsFunc(all, func(b answer) bool {
+			return identityOf(b.header).epoch > seen.epoch && seen.replacedBy(b.header)
+		})
+		return replaced || named.id != "" && !named.matches(seen)
+	})
 	for i, a := range answers {
 		for _, b := range answers[:i] {
 			if x, y := identityOf(a.header), identityOf(b.header); !x.matches(y) {
 				return fmt.Errorf("%w: %s is in %v, but %s is in %v; correct the endpoints, or set Cluster or COORD_CLUSTER",
-					errForeign, c.config.Endpoints[a.endpoint], x, c.config.Endpoints[b.endpoint], y)
+					errForeign, a.endpoint, x, b.endpoint, y)
 			}
 		}
 	}
-	c.preferred.Store(int64(answers[0].endpoint))
-	return c.accept(answers[0].header)
+	for _, a := range slices.Backward(answers) {
+		if c.accept(a.endpoint, a.header) == nil {
+			c.preferred.Store(a.endpoint)
+		}
+	}
+	c.cluster.mu.Lock()
+	defer c.cluster.mu.Unlock()
+	c.cluster.known = true
+	return nil
 }
 
 // followRestore moves to a cluster that was restored from the client's, once that no longer works.
 func (c *Client) followRestore() {
 	defer time.AfterFunc(time.Second, func() { <-c.surveying })
-	good, _ := c.survey()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if next := c.cluster.successor(good); next != c.cluster && c.clock.Now() >= c.leaseEnd {
-		c.log(slog.LevelWarn, "moving to a restored cluster", "from", c.cluster.String(), "to", next.String())
-		c.cluster, c.receipt = next, ""
+	good, _ := c.survey(c.alive, c.endpoints(true))
+	c.cluster.mu.Lock()
+	defer c.cluster.mu.Unlock()
+	own := c.cluster.identity
+	good = slices.DeleteFunc(good, func(a answer) bool { // A restore at other addresses may be a rehearsal.
+		return !own.matches(identityOf(a.header)) && !slices.Contains(c.config.Endpoints, a.endpoint)
+	})
+	related := func(a answer) bool { return own.matches(identityOf(a.header)) || own.replacedBy(a.header) }
+	if next := own.successor(good); next != own && time.Now().After(c.cluster.leaseEnd) {
+		c.log(slog.LevelWarn, "moving to a restored cluster", "from", own.String(), "to", next.String())
+		c.cluster.identity, c.cluster.receipt, c.cluster.nodes = next, "", newDirectory(c.config.Endpoints)
+	} else if len(good) == len(c.config.Endpoints) && !slices.ContainsFunc(good, related) {
+		c.cluster.goneAt = time.Now()
 	}
 }
 
 // successor returns the cluster that has replaced a, or else a.
 func (a identity) successor(answers []answer) identity {
-	next, isOwn := a, func(name string) bool { return a.matches(parseIdentity(name)) }
+	next := a
 	for _, one := range answers {
 		switch seen := identityOf(one.header); {
 		case one.header.Leader == "":
 		case a.matches(seen):
 			return a
-		case seen.epoch > next.epoch && slices.ContainsFunc(one.header.NodeList.Ancestry.Ancestors, isOwn):
+		case seen.epoch > next.epoch && a.replacedBy(one.header):
 			next = seen
 		}
 	}

@@ -1,10 +1,12 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -28,7 +30,7 @@ type conn struct {
 
 // call runs f with a connection to an endpoint. If f fails, other than by a plain cancellation, the
 // next call gets a new connection: that has no backoff, and resolves the name again.
-func (c *Client) call(ctx context.Context, endpoint int, f func(context.Context, *conn) error) error {
+func (c *Client) call(ctx context.Context, endpoint string, f func(context.Context, *conn) error) error {
 	conn, err := c.connect(endpoint, c.currentCredentials())
 	if err != nil {
 		return err
@@ -56,7 +58,7 @@ func (c *Client) call(ctx context.Context, endpoint int, f func(context.Context,
 	return err
 }
 
-func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) {
+func (c *Client) connect(endpoint string, credentials *credentials) (*conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.conns[endpoint]; old != nil && old.credentials == credentials && old.calls < callsPerConn {
@@ -64,7 +66,7 @@ func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) 
 		return old, nil
 	}
 	c.retire(endpoint, c.conns[endpoint])
-	channel, err := grpc.NewClient("dns:///"+c.config.Endpoints[endpoint],
+	channel, err := grpc.NewClient("dns:///"+endpoint,
 		grpc.WithTransportCredentials(credentials.transport),
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),
@@ -82,7 +84,7 @@ func (c *Client) connect(endpoint int, credentials *credentials) (*conn, error) 
 }
 
 // retire makes the next call use another connection than old, which may be nil. The caller holds mu.
-func (c *Client) retire(endpoint int, old *conn) {
+func (c *Client) retire(endpoint string, old *conn) {
 	if c.conns[endpoint] == old {
 		delete(c.conns, endpoint)
 	}
@@ -91,31 +93,46 @@ func (c *Client) retire(endpoint int, old *conn) {
 	}
 }
 
+func (c *Client) retireAllBut(endpoints []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for endpoint, conn := range c.conns {
+		if !slices.Contains(endpoints, endpoint) {
+			c.retire(endpoint, conn)
+		}
+	}
+}
+
 // failures are those of one caller since a node last answered it.
 type failures struct {
 	count    int
 	last     error
-	denied   map[int]bool
+	denied   map[string]bool
 	loggedAt time.Time
 }
 
-// add returns the pause before the next connection, and whether all endpoints deny access.
-func (f *failures) add(c *Client, endpoint int, err error) (pause time.Duration, denied bool) {
+// add returns the pause before the next connection, and an error if all endpoints refuse the caller.
+func (f *failures) add(c *Client, endpoint string, err error) (pause time.Duration, refusal error) {
 	if f.count++; f.count == 1 {
-		f.denied = map[int]bool{}
+		f.denied = map[string]bool{}
 	}
 	if f.last = err; errors.Is(err, ErrDenied) {
 		f.denied[endpoint] = true
 	}
-	endpoints := c.config.Endpoints
+	endpoints := c.endpoints(false)
+	if !slices.ContainsFunc(endpoints, func(e string) bool { return !f.denied[e] }) && errors.Is(err, ErrDenied) {
+		refusal = err
+	} else if errors.Is(err, errForeign) {
+		refusal = c.cluster.gone()
+	}
 	if f.count <= len(endpoints) || time.Since(f.loggedAt) > 10*time.Second {
 		f.loggedAt = time.Now()
-		c.log(slog.LevelWarn, "cannot use a node", "endpoint", endpoints[endpoint], "error", err)
+		c.log(slog.LevelWarn, "cannot use a node", "endpoint", endpoint, "error", cmp.Or(refusal, err))
 	}
 	if f.count >= max(2, len(endpoints)) {
 		pause = 100*time.Millisecond + rand.N(400*time.Millisecond)
 	}
-	return pause, len(f.denied) == len(endpoints)
+	return pause, refusal
 }
 
 // explain returns why ctx has ended, with the last failure, or nil if it has not.
@@ -131,6 +148,13 @@ func (f *failures) explain(ctx context.Context) error {
 		err = errors.Join(err, errors.New("the last attempt: "+f.last.Error()))
 	}
 	return err
+}
+
+func notify(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
 }
 
 func sleep(ctx context.Context, d time.Duration) {

@@ -106,7 +106,7 @@ func setUp(t *testing.T, config Config) (*node, *Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { reader.Close(); client.Close() })
+	t.Cleanup(func() { reader.Close(); client.Close(); clusters.Clear() })
 	return n, client
 }
 
@@ -259,10 +259,10 @@ func TestShortCallsGetPastAHungNode(t *testing.T) {
 		succeeds func(context.Context, *Client) bool
 	}{
 		"first contact": {"", 200 * time.Millisecond, func(ctx context.Context, c *Client) bool { return c.identify(ctx) == nil }},
-		"lock": {"own", time.Second, func(ctx context.Context, c *Client) bool {
+		"lock": {"own/x", time.Second, func(ctx context.Context, c *Client) bool {
 			return c.WithLock(ctx, Lock{Name: "g"}, failingJob) == errJob
 		}},
-		"watch": {"own", time.Second, func(ctx context.Context, c *Client) bool {
+		"watch": {"own/x", time.Second, func(ctx context.Context, c *Client) bool {
 			for _, err := range c.WatchPrimary(ctx, "g") {
 				return err == nil
 			}
@@ -284,7 +284,7 @@ func TestShortCallsGetPastAHungNode(t *testing.T) {
 }
 
 func TestSessionsShareTheConnectionThatReplacesASilentOne(t *testing.T) {
-	n, client := setUp(t, Config{})
+	n, client := setUp(t, Config{OnlyEndpoints: true})
 	var sessions []*session
 	for range 5 {
 		sessions = append(sessions, &session{client: client, machine: lease.New(&pb.Open{}, 0, nil)})
@@ -294,7 +294,7 @@ func TestSessionsShareTheConnectionThatReplacesASilentOne(t *testing.T) {
 		s.update(func(now lease.Time) { s.attemptAt = now; s.attemptIfDue(now) })
 		eventually(t, func() bool { return int(n.calls.Load()) > i })
 		client.mu.Lock()
-		used[client.conns[0]] = true
+		used[client.conns[n.address]] = true
 		client.mu.Unlock()
 	}
 	if len(used) != 2 {
@@ -326,7 +326,7 @@ func TestSlowNodesGetFewStreamsAndTimeToAnswer(t *testing.T) {
 }
 
 func TestAnotherClusterIsSkipped(t *testing.T) {
-	n, client := setUp(t, Config{Cluster: "own", Endpoints: []string{startNode(t, "other").address}})
+	n, client := setUp(t, Config{Cluster: "own/x", Endpoints: []string{startNode(t, "other").address}})
 	expect(t, client.Run(t.Context(), member, failingJob), errJob)
 	n.awaitClose(t)
 }

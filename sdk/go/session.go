@@ -54,9 +54,8 @@ func (s *session) run(ctx context.Context, margin time.Duration, open *pb.Open) 
 	if margin < 0 || s.work == nil {
 		return fmt.Errorf("%w: work must not be nil, nor StopMargin negative", errInvalid)
 	}
-	// The nodes take a lock whose incarnation ends with the pid for one of the Python SDK.
 	open.Incarnation = fmt.Sprintf("%s pid %d (Go, %.12s)", hostName(), os.Getpid(), rand.Text())
-	open.HostClock = c.config.HostClock
+	open.HostClock, open.RandomRequestId = c.config.HostClock, true
 	if _, err := proto.Marshal(open); err != nil {
 		return fmt.Errorf("%w: %v", errInvalid, err)
 	}
@@ -79,7 +78,6 @@ func (s *session) run(ctx context.Context, margin time.Duration, open *pb.Open) 
 	}
 	s.open, s.machine = open, lease.New(open, margin, rand.Text)
 	s.wake, s.cancels = make(chan struct{}, 1), map[*lease.Run]context.CancelCauseFunc{}
-	s.next = int(c.preferred.Load())
 	defer context.AfterFunc(ctx, func() {
 		s.update(func(now lease.Time) {
 			if !s.leaving && (!s.isLock() || len(s.cancels) == 0) {
@@ -104,10 +102,7 @@ func (s *session) update(change func(now lease.Time)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s.client.clock.Now())
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	notify(s.wake)
 }
 
 func (s *session) leave(now lease.Time, drain bool, err error) {
@@ -145,7 +140,7 @@ func (s *session) loop(result chan<- error) {
 				warn()
 				finish()
 			}
-			if now > leftAt+closeRetries || s.isLock() && s.machine.Opening() && len(s.links) == 0 {
+			if now > leftAt+closeRetries || !s.connected {
 				return
 			}
 		}
@@ -241,9 +236,7 @@ func (s *session) receive(now lease.Time, l *link, response *pb.SessionResponse)
 			s.leave(now, false, fmt.Errorf("coord: upgrade all nodes for this lock: %w", errors.ErrUnsupported))
 		}
 	}
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	s.client.leaseEnd = max(s.client.leaseEnd, s.machine.Deadline())
+	s.client.cluster.stayFor(s.machine.Deadline() - now)
 }
 
 func (s *session) openFailed(now lease.Time, l *link, failed *pb.OpenFailed) {

@@ -16,7 +16,7 @@ import (
 
 // A link is one Session stream.
 type link struct {
-	endpoint int
+	endpoint string
 	queue    chan *pb.SessionRequest
 	cancel   context.CancelCauseFunc
 	conn     *conn // nil until it has one. Client.mu guards it.
@@ -25,7 +25,8 @@ type link struct {
 // streams is a session's search for a node that answers.
 type streams struct {
 	links       []*link // Oldest first. Messages go to the last, and the first to answer is kept.
-	next        int     // The endpoint of the next attempt.
+	endpoint    string  // That of the last attempt or answer. Empty before the first.
+	connected   bool    // A stream has been open, so a node may have got a request.
 	attempts    int     // Since the last answer.
 	attemptAt   lease.Time
 	failures    failures
@@ -34,10 +35,11 @@ type streams struct {
 
 // round returns how many attempts try every node. A single address may lead to several.
 func (s *session) round() int {
-	if n := len(s.client.config.Endpoints); n > 1 {
-		return n
+	n := len(s.client.endpoints(false))
+	if n == 1 || len(s.client.config.Endpoints) == 1 {
+		return max(n, 4)
 	}
-	return 4
+	return n
 }
 
 func (s *session) await(now lease.Time) {
@@ -54,23 +56,28 @@ func (s *session) attemptIfDue(now lease.Time) {
 	if now < s.attemptAt && (credentials == s.credentials || s.attemptAt != lease.Never) {
 		return
 	}
+	if s.endpoint == "" {
+		s.endpoint = c.first()
+	} else {
+		s.endpoint = c.after(s.endpoint, max(s.attempts, s.failures.count))
+	}
 	if len(s.links) > 0 && s.machine.Opening() { // Later calls may be too short to find out that the node is silent.
-		c.preferred.Store(int64(s.next))
+		c.preferred.Store(s.endpoint)
 	}
 	c.mu.Lock()
 	for _, old := range s.links {
-		if old.endpoint == s.next {
+		if old.endpoint == s.endpoint {
 			c.retire(old.endpoint, old.conn)
 		}
 	}
 	c.mu.Unlock()
-	// Only one stream may answer a member's Open. For a lock, only one can, and it may be the first.
+	// Only one stream may answer a member's Open. Older nodes give a lock only to the first.
 	if len(s.links) > s.round() || len(s.links) > 0 && s.machine.Opening() && !s.isLock() {
 		s.drop(s.links[0], errSilent)
 	}
 	ctx, cancel := context.WithCancelCause(c.alive)
-	l := &link{endpoint: s.next, queue: make(chan *pb.SessionRequest, 256), cancel: cancel}
-	s.links, s.next = append(s.links, l), (s.next+1)%len(c.config.Endpoints)
+	l := &link{endpoint: s.endpoint, queue: make(chan *pb.SessionRequest, 256), cancel: cancel}
+	s.links = append(s.links, l)
 	s.attempts, s.attemptAt, s.credentials = s.attempts+1, lease.Never, credentials
 	s.machine.Resend()
 	go func() {
@@ -89,6 +96,7 @@ func (s *session) carry(ctx context.Context, conn *conn, l *link) error {
 	if err != nil {
 		return err
 	}
+	s.update(func(lease.Time) { s.connected = true })
 	go func() {
 		for ctx.Err() == nil {
 			select {
@@ -103,7 +111,7 @@ func (s *session) carry(ctx context.Context, conn *conn, l *link) error {
 		if err := stream.RecvMsg(response); err != nil {
 			return err
 		}
-		if err := s.client.accept(response.Header); err != nil {
+		if err := s.client.accept(l.endpoint, response.Header); err != nil {
 			return err
 		}
 		if response.GetRedirect() != nil {
@@ -142,7 +150,7 @@ func (s *session) send(now lease.Time, out lease.Output) {
 	}
 }
 
-func (s *session) withdraw(endpoint int, request *pb.WithdrawRequest) {
+func (s *session) withdraw(endpoint string, request *pb.WithdrawRequest) {
 	ctx, cancel := context.WithTimeout(s.client.withCluster(s.client.alive), time.Second)
 	defer cancel()
 	_ = s.client.call(ctx, endpoint, func(ctx context.Context, conn *conn) error {
@@ -165,13 +173,13 @@ func (s *session) answered(l *link) {
 	}
 	s.keepOnly(l)
 	s.attemptAt, s.attempts, s.failures = lease.Never, 0, failures{}
-	s.next = (l.endpoint + 1) % len(s.client.config.Endpoints)
-	s.client.preferred.Store(int64(l.endpoint))
+	s.endpoint = l.endpoint
+	s.client.preferred.Store(l.endpoint)
 }
 
 func (s *session) failed(now lease.Time, l *link, err error) {
 	s.drop(l, err)
-	pause, denied := s.failures.add(s.client, l.endpoint, err)
+	pause, refusal := s.failures.add(s.client, l.endpoint, err)
 	if len(s.links) == 0 {
 		s.attemptAt = now + pause
 	}
@@ -182,9 +190,9 @@ func (s *session) failed(now lease.Time, l *link, err error) {
 	if len(s.links) == 0 && s.machine.Opening() {
 		s.attempts = max(0, s.attempts-1) // Only silence lengthens the timeout of Open.
 	}
-	if denied && !s.joined && !s.leaving {
+	if refusal != nil && !s.joined && !s.leaving {
 		s.aborted = true // No node would accept a withdrawal either.
-		s.leave(now, false, err)
+		s.leave(now, false, refusal)
 	}
 }
 

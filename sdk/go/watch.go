@@ -56,24 +56,24 @@ func (w *watch) run(ctx context.Context) error {
 	if err := c.identify(ctx); err != nil {
 		return err
 	}
-	for endpoint := int(c.preferred.Load()); ctx.Err() == nil; endpoint = (endpoint + 1) % len(c.config.Endpoints) {
+	for endpoint := c.first(); ctx.Err() == nil; endpoint = c.after(endpoint, w.failures.count) {
 		attempt, cancel := context.WithCancelCause(c.alive) // Without the caller's gRPC metadata.
 		stop := context.AfterFunc(ctx, func() { cancel(nil) })
 		err := c.call(c.withCluster(attempt), endpoint, func(ctx context.Context, conn *conn) error {
-			return w.follow(ctx, conn, func() { cancel(errSilent) })
+			return w.follow(ctx, endpoint, conn, func() { cancel(errSilent) })
 		})
 		stop()
 		cancel(nil)
 		if err == nil || errors.Is(err, ErrNotFound) {
 			return err
 		}
-		if w.last == nil { // The next call may be just as short.
-			c.preferred.CompareAndSwap(int64(endpoint), int64((endpoint+1)%len(c.config.Endpoints)))
+		if w.last == nil && c.first() == endpoint { // The next call may be just as short.
+			c.preferred.Store(c.after(endpoint, 0))
 		}
 		if ctx.Err() == nil {
-			pause, denied := w.failures.add(c, endpoint, err)
-			if denied && w.last == nil {
-				return err
+			pause, refusal := w.failures.add(c, endpoint, err)
+			if refusal != nil && w.last == nil {
+				return refusal
 			}
 			sleep(ctx, max(pause, 20*time.Millisecond))
 		}
@@ -81,11 +81,11 @@ func (w *watch) run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-func (w *watch) follow(ctx context.Context, conn *conn, giveUp func()) error {
-	if cluster := w.client.identity(); !cluster.matches(w.cluster) {
+func (w *watch) follow(ctx context.Context, endpoint string, conn *conn, giveUp func()) error {
+	if cluster := w.client.cluster.current(); !cluster.matches(w.cluster) {
 		w.index = 0
 	}
-	silence := time.AfterFunc(2*time.Second<<min(w.failures.count/len(w.client.config.Endpoints), 2), giveUp)
+	silence := time.AfterFunc(2*time.Second<<min(w.failures.count/len(w.client.endpoints(false)), 2), giveUp)
 	defer silence.Stop()
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, discoveryService+"Watch")
 	if err != nil {
@@ -98,14 +98,14 @@ func (w *watch) follow(ctx context.Context, conn *conn, giveUp func()) error {
 			return err
 		}
 		silence.Stop() // The caller may take its time.
-		if err := w.client.accept(response.Header); err != nil {
+		if err := w.client.accept(endpoint, response.Header); err != nil {
 			return err
 		}
 		interval, w.failures = cmp.Or(response.ProgressInterval.AsDuration(), interval), failures{}
 		if response.Progress {
 			continue
 		}
-		w.cluster, w.index = w.client.identity(), response.Index
+		w.cluster, w.index = w.client.cluster.current(), response.Index
 		if len(response.Groups) == 0 && (response.Complete || slices.Contains(response.DeletedGroups, w.group)) {
 			return fmt.Errorf("%w: %s", ErrNotFound, w.group)
 		}

@@ -65,7 +65,6 @@ func (m *Machine) Step(now Time) Output {
 		}
 	case m.out.Left && !m.Opening():
 		m.out.Done = true
-	case m.out.Left && m.open.Lock != 0: // A lock's Open cannot be withdrawn.
 	case m.due(now, m.openAt):
 		if !m.Opening() {
 			m.open.RequestId = m.newID()
