@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+FEATURES = ("exit-by-deadline", "locks", "node-list")
+"""What an executable can name in its line `supports`."""
 
 
 class BadExecutable(Exception):
@@ -20,6 +22,8 @@ class Client:
     command: list[str]
     request_ids: set[str] = field(default_factory=set)
     """Those that its ended processes have used."""
+    features: set[str] = field(default_factory=set)
+    """Those that its first process has named."""
 
 
 def prepare(argument: str, folder: Path) -> Client:
@@ -30,16 +34,22 @@ def prepare(argument: str, folder: Path) -> Client:
         case "javascript":
             command = ["node", str(install_javascript(folder) / "conformance.js")]
         case "go":
-            command = [str(folder / "go-member")]
-            go = shutil.which(ROOT / ".venv/go/bin/go") or "go"
-            flags = ("-buildvcs=false", "-ldflags=-s", "-o", *command)
-            _build(ROOT / "sdk/go", str(go), "build", *flags, "./internal/conformance")
+            command = [build_go(ROOT / "sdk/go", folder)]
         case _:
             try:
                 command = shlex.split(argument) or [""]
             except ValueError as error:
                 raise BadExecutable(f"{argument!r} is not a command: {error}") from None
     return Client(argument, [_find(command[0]), *command[1:]])
+
+
+def build_go(sdk: Path, folder: Path) -> str:
+    """Returns the path of the executable."""
+    executable = str(folder / "go-member")
+    go = shutil.which(ROOT / ".venv/go/bin/go") or "go"
+    flags = ("-buildvcs=false", "-ldflags=-s", "-o", executable)
+    _build(sdk, str(go), "build", *flags, "./internal/conformance")
+    return executable
 
 
 def install_javascript(folder: Path) -> Path:

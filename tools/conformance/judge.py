@@ -18,19 +18,21 @@ class Outcome:
     findings: list[Finding] = field(default_factory=list)
     complete: bool = False
     """Whether the scenario ran to its end."""
+    supported: bool = True
+    """False if it was not run, because the executable lacks its feature."""
     jobs: int = 0
     late_jobs: int = 0
     overlaps: int = 0
     terms_lost: int = 0
     failover_ms: int = 0
+    overrun_ms: int = 0
+    """How long work that hangs has run after its deadline."""
     logs: str = ""
 
 
-def judge(
-    records: Sequence[Record], outcome: Outcome, late_job: tuple[str, ...], late_stop: str
-) -> None:
-    """Adds to `outcome`. The last two arguments are the rules that explain a job, and the end of
-    the work, after the deadline. They depend on the fault."""
+def judge(records: Sequence[Record], outcome: Outcome, late_job: tuple[str, ...]) -> None:
+    """Adds to `outcome`. `late_job` has the rules that explain a job after the deadline, which
+    depend on the fault."""
     for record in records:
         outcome.findings += record.findings
         for position, work in enumerate(record.works):
@@ -52,7 +54,7 @@ def judge(
                 outcome.findings.append(Finding(("5",) if revived else late_job, text))
             elif work.end > deadline and not work.frozen:
                 text = f"{who} still worked {work.end - deadline:.0f} ms after its deadline"
-                outcome.findings.append(Finding((late_stop,), text, certain=False))
+                outcome.findings.append(Finding(("15",), text, certain=False))
 
     works = [(record.name, work) for record in records for work in record.works if not work.frozen]
     for (name, work), (other_name, other) in combinations(works, 2):

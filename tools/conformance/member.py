@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from coord.daemon.local import spawn
+from tools.conformance.clients import FEATURES
 from tools.conformance.record import Record, Work, now
 from tools.conformance.relay import Relay
 
@@ -24,6 +25,7 @@ class Member:
         self._errors = folder / f"{name}.stderr"
         self._log = (folder / f"{name}.log").open("w")
         self.relay = Relay(nodes, self.record, self._log)
+        self.features: set[str] = set()
         self.may_exit = False
         self.exited = False
         self.ended_by_force = False
@@ -95,6 +97,10 @@ class Member:
 
     def _parse(self, line: str) -> str:
         """Records the line, or returns what is wrong with it."""
+        if line.split()[:1] == ["supports"]:
+            self.features.update(line.split()[1:])
+            known = self.features.issubset(FEATURES)
+            return "" if known else f"but the features are {', '.join(FEATURES)}"
         if not (match := LINE.fullmatch(line)):
             return "but a line on stdout must be 'start', 'job' or 'stop' with a term and a time"
         kind, at = match[1], int(match[3])

@@ -15,6 +15,9 @@ from coord.api.v1.member_pb2 import (
     SessionResponse,
 )
 
+OUTER = "-outer"
+"""Ends the name of a group in whose work a lock is taken. Its terms are not recorded."""
+
 
 def now() -> float:
     return time.time() * 1000
@@ -62,21 +65,29 @@ class Record:
         """When the first Released of a term, and the first Close of a session, arrived."""
         self.roles = Roles()
         """The latest."""
+        self.release_timeout = 0
+        """The group's, once a node has sent it."""
         self._leases: dict[bytes, float] = {}
         self._first_session_ended = False
+        self._outer_sessions: set[bytes] = set()
+        self._asked: dict[str, float] = {}
+        """By member id: when the first copy of its latest Open arrived."""
 
     def sent(self, request: SessionRequest) -> None:
-        if request.HasField("open"):
+        if request.HasField("open") and not request.open.group.endswith(OUTER):
             request_id = request.open.request_id
             if not request_id:
                 self._found("16", "sent an Open without a request id")
             elif self._first_session_ended and request_id == self.request_ids[0]:
                 self._found("16", f"used the request id {request_id!r} for a second session")
+            if request_id not in self.request_ids:
+                self._asked[request.open.member] = now()
             self.request_ids.append(request_id)
         if request.HasField("close"):
             self.closed.setdefault(request.close.session_id, now())
-        for released in request.released.slot_terms:
-            self.released.setdefault(released.term, now())
+        if request.released.session_id not in self._outer_sessions:
+            for released in request.released.slot_terms:
+                self.released.setdefault(released.term, now())
         for beat in request.beats.beats:
             if beat.sequence in self.beats[beat.session_id]:
                 self._found("3", "sent two heartbeats with the same sequence number")
@@ -84,10 +95,19 @@ class Record:
 
     def received(self, response: SessionResponse) -> None:
         match response.WhichOneof("kind"):
+            case "opened" if response.opened.group.endswith(OUTER):
+                self._outer_sessions.add(response.opened.session_id)
+            case "roles" | "closed" as kind if (
+                getattr(response, kind).session_id in self._outer_sessions
+            ):
+                pass
             case "opened":
                 opened = response.opened
                 share = 1 - opened.max_clock_drift_ppm / 1e6
                 self._leases[opened.session_id] = opened.lease.ToMilliseconds() * share
+                if opened.lock:  # Its Open counts as a heartbeat.
+                    deadline = self._asked.get(opened.member, 0) + self._leases[opened.session_id]
+                    self.renewals[opened.session_id].append((now(), deadline))
             case "acks":
                 for ack in response.acks.acks:
                     if sent := self.beats[ack.session_id].get(ack.sequence):
@@ -95,6 +115,8 @@ class Record:
                         self.renewals[ack.session_id].append((now(), deadline))
             case "roles":
                 self.roles = response.roles
+                if self.roles.HasField("release_timeout"):
+                    self.release_timeout = self.roles.release_timeout.ToMilliseconds()
                 for owned in self.roles.owned:
                     self.grants.setdefault(owned.term, self.roles.session_id)
             case "closed" if self.renewals[response.closed.session_id]:
@@ -114,7 +136,8 @@ class Record:
             if reply.HasField("ack"):  # Its heartbeat could not name the session yet.
                 self.beats[reply.ack.session_id].setdefault(reply.ack.sequence, now())
         self.received(SessionResponse(acks=Acks(acks=[reply.ack])))
-        self.received(SessionResponse(roles=reply.roles))
+        if reply.HasField("roles"):
+            self.received(SessionResponse(roles=reply.roles))
 
     def renewals_of(self, term: int) -> list[tuple[float, float]]:
         return self.renewals[self.grants.get(term, b"")]

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, member_pb2
 from coord.api.v1.member_pb2 import HeartbeatRequest, SessionRequest, SessionResponse
-from coord.api.v1.types_pb2 import ResponseHeader
+from coord.api.v1.types_pb2 import NodeList, ResponseHeader
 from coord.daemon.local import LOOPBACK
 from tools.conformance.credentials import Credentials
 from tools.conformance.nodes import connect
@@ -32,6 +32,8 @@ class Stream:
     position: int
     context: Any
     writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    replacements: int = 0
+    """How many replaced nodes it has been told of."""
 
 
 class Relay:
@@ -42,7 +44,7 @@ class Relay:
         """Where new calls to each endpoint go."""
         self.endpoints = [f"{LOOPBACK}:0"] * len(nodes)
         self.cut = False
-        """Nothing passes any more, not even the end of a call. It is never undone."""
+        """Nothing passes any more, not even the end of a call. Only `reconnect` undoes it."""
         self.only_node = ""
         """If set, the endpoints of the other nodes refuse sessions."""
         self.term_offset = 0
@@ -60,6 +62,12 @@ class Relay:
         self._record, self._log = record, log
         self._positions = {node: position for position, node in enumerate(nodes)}
         self._header = ResponseHeader()
+        self._node_list = NodeList()
+        """The latest, as a node sent it."""
+        self._replaced: dict[int, int] = {}
+        """The position of each replaced node's endpoint, and that of its replacement."""
+        self._stopped: set[int] = set()
+        """The positions of the endpoints that refuse every call."""
         self._token = ""
         self._servers: dict[int, grpc.aio.Server] = {}
         self._streams: set[Stream] = set()
@@ -81,6 +89,25 @@ class Relay:
             await server.start()
             self._servers[position] = server
         await asyncio.gather(*(old.stop(None) for old in before - set(self._servers.values())))
+
+    async def reconnect(self) -> None:
+        """Ends a cut. The connections break, since their streams have lost messages."""
+        self.cut = False
+        await self.listen()
+
+    async def stop_node(self, position: int) -> None:
+        """The endpoint keeps its port, which another relay could get otherwise."""
+        self._stopped.add(position)
+        await self.listen(only=position)
+
+    async def replace_node(self, position: int) -> None:
+        """To the process, a node with a new name and address takes the place of this one."""
+        new = len(self.nodes)
+        self.nodes.append(self.nodes[position])
+        self.endpoints.append(f"{LOOPBACK}:0")
+        await self.listen(only=new)
+        self._replaced[position] = new
+        await self.stop_node(position)
 
     async def close(self) -> None:
         for server in self._servers.values():
@@ -118,6 +145,8 @@ class Relay:
         metadata = dict(context.invocation_metadata())
         if self._token and metadata.get("authorization") != f"Bearer {self._token}":
             await context.abort(grpc.StatusCode.UNAUTHENTICATED, "the token is not valid")
+        if position in self._stopped:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopped")
         node = self.nodes[position]
         if self.only_node not in ("", node) and method.name in ("Session", "Heartbeat"):
             await context.abort(grpc.StatusCode.UNAVAILABLE, "use another node")
@@ -145,7 +174,7 @@ class Relay:
             await self._hang_if_cut()
             _shift_terms(request, -self.term_offset)
             response = await call(request)
-        self._translate(response)
+        self._translate(position, response)
         self._note(position, "<-", response)
         if heartbeat:
             self._record.received_reply(response)
@@ -155,7 +184,7 @@ class Relay:
         async with self._upstream(position, method, "unary_stream", context) as call:
             async for response in call(request):
                 await self._hang_if_cut()
-                self._translate(response)
+                self._translate(position, response)
                 await context.write(response)
 
     async def _session(self, position: int, method: Any, requests: Any, context: Any) -> None:
@@ -165,7 +194,10 @@ class Relay:
             forwarding = asyncio.create_task(self._forward(stream, requests, call))
             try:
                 async for response in call:
-                    self._translate(response)
+                    if stream.replacements < len(self._replaced):
+                        stream.replacements = len(self._replaced)
+                        response.header.node_list.CopyFrom(self._node_list)
+                    self._translate(position, response)
                     self._header = response.header
                     if not self.cut and self.to_member(response):
                         await self._deliver(stream, response)
@@ -194,12 +226,22 @@ class Relay:
             with suppress(*GONE):
                 await stream.context.write(response)
 
-    def _translate(self, response: Any) -> None:
+    def _translate(self, position: int, response: Any) -> None:
         """The process must not learn a node's own address, by which it would avoid the relay."""
         _shift_terms(response, self.term_offset)
-        for node in response.header.node_list.nodes:
-            known = self._positions | {api: position for position, api in enumerate(self.nodes)}
-            node.api = self.endpoints[known[node.api]]
+        header = response.header
+        if position in self._replaced.values():
+            header.node = f"n{position + 1}"
+        if header.node_list.nodes:
+            self._node_list.CopyFrom(header.node_list)
+            header.node_list.epoch += len(self._replaced)
+        known = self._positions | {api: self.nodes.index(api) for api in self.nodes}
+        for node in header.node_list.nodes:
+            listed = known[node.api]
+            if listed in self._replaced:
+                listed = self._replaced[listed]
+                node.name = f"n{listed + 1}"
+            node.api = self.endpoints[listed]
 
     async def _hang_if_cut(self) -> None:
         if self.cut:

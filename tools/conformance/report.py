@@ -20,7 +20,8 @@ def summarize(
         "passed": not findings,
         "rules": {
             rule: _verdict(
-                rule in broken, [o for o in outcomes if rule in SCENARIOS[o.scenario].rules]
+                rule in broken,
+                [o for o in outcomes if o.supported and rule in SCENARIOS[o.scenario].rules],
             )
             for rule in RULES
         },
@@ -34,6 +35,7 @@ def summarize(
         "overlaps": sum(outcome.overlaps for outcome in outcomes),
         "terms_lost": sum(outcome.terms_lost for outcome in outcomes),
         "longest_failover_ms": max(outcome.failover_ms for outcome in outcomes) or None,
+        "longest_overrun_ms": max(outcome.overrun_ms for outcome in outcomes),
         "findings": findings,
         "repeated": _findings(repeated),
     }
@@ -45,7 +47,7 @@ def as_text(summary: dict[str, Any]) -> Iterator[str]:
         why = NOT_OBSERVABLE.get(rule, "its scenarios did not run to their end")
         note = f" ({why})" if verdict == "not observable" else ""
         yield f"  rule {rule:3}{verdict:16}{RULES[rule]}{note}"
-    for verdict in ("passed", "failed", "not observable"):
+    for verdict in ("passed", "failed", "not observable", "not supported"):
         if names := [name for name, found in summary["scenarios"].items() if found == verdict]:
             yield f"  scenarios {verdict}: {', '.join(names)}"
     yield f"  jobs after the deadline: {summary['late_jobs']} of {summary['jobs']}"
@@ -53,6 +55,8 @@ def as_text(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  terms lost to one node's fault: {summary['terms_lost']}"
     if summary["longest_failover_ms"]:
         yield f"  longest failover: {summary['longest_failover_ms']} ms"
+    if overrun := summary["longest_overrun_ms"]:
+        yield f"  work that hangs ran {overrun} ms after its deadline, when a successor can work"
     for key, label in (("repeated", "repeated"), ("findings", "FAILED")):
         for finding in summary[key]:
             rules = "".join(f", rule {rule}" for rule in finding["rules"])
@@ -70,4 +74,6 @@ def _findings(outcomes: Sequence[Outcome]) -> list[dict[str, Any]]:
 def _verdict(failed: bool, runs: Sequence[Outcome]) -> str:
     if failed:
         return "failed"
+    if not all(run.supported for run in runs):
+        return "not supported"
     return "passed" if runs and all(run.complete for run in runs) else "not observable"

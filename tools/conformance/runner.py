@@ -38,12 +38,16 @@ class Runner:
         for trial in await self._attempt("start", Scenario(Trial.primary), self._clients, 10_000):
             if not trial.outcome.complete:
                 raise BadExecutable(f"{trial.client.name}: member {trial.outcome.findings[0].text}")
+            trial.client.features = trial.members[0].features
 
     async def round(self, names: Sequence[str]) -> None:
         async with asyncio.TaskGroup() as tasks:
             for name in names:
                 for client in () if SCENARIOS[name].node_fault else self._clients:
-                    tasks.create_task(self._run(name, [client]))
+                    if SCENARIOS[name].feature in (None, *client.features):
+                        tasks.create_task(self._run(name, [client]))
+                    else:
+                        self.outcomes[client].append(Outcome(name, supported=False))
         for name in names:
             if SCENARIOS[name].node_fault:
                 await self._run(name, self._clients)
@@ -72,7 +76,7 @@ class Runner:
         async with AsyncExitStack() as stack:
             for trial in trials:
                 stack.push_async_callback(trial.close)
-                await trial.create_group(cluster)
+                await trial.create_group(cluster, release_leases=scenario.release_leases)
             if scenario.node_fault:
                 leader = await cluster.ready()
                 going = await _step(partial(join_at, cluster.nodes[leader].api), trials)
@@ -82,9 +86,10 @@ class Runner:
                 trial.outcome.complete = True
         for trial in trials:
             # Hundreds of groups without a primary would slow down the nodes' status.
-            await administer(cluster, "DeleteGroup", name=trial.folder.name)
+            for owner, group in trial.groups:
+                await administer(owner, "DeleteGroup", name=group)
             records = [member.record for member in trial.members]
-            judge(records, trial.outcome, scenario.late_job, scenario.late_stop)
+            judge(records, trial.outcome, scenario.late_job)
             took, limit = trial.outcome.failover_ms, lease + FAILOVER_SLACK_MS
             if took > limit and not self._busy_host:
                 trial.fail(f"the failover took {took} ms, more than {limit} ms", certain=False)

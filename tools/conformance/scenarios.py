@@ -4,14 +4,16 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from signal import SIGCONT, SIGKILL, SIGTERM
 
 from coord.api.v1.member_pb2 import Acks, Close, Roles, SessionRequest, SessionResponse
+from tools.conformance import lock_scenarios as locks
 from tools.conformance.credentials import Credentials
 from tools.conformance.member import Member
 from tools.conformance.nodes import Nodes, administer, uid_of
 from tools.conformance.record import now
-from tools.conformance.trial import Trial
+from tools.conformance.trial import FOREVER_MS, Trial
 
 OTHER_SESSION = b"another session."
 RELEASE_TIMEOUT = timedelta(seconds=10)
@@ -23,9 +25,12 @@ class Scenario:
     rules: tuple[str, ...] = ()
     """Those that it puts to the test. It can find others broken too."""
     late_job: tuple[str, ...] = ("1",)
-    late_stop: str = "15"
     """See `judge`."""
     needs_stream: bool = False
+    feature: str | None = None
+    """It runs only for executables that support this. Not for one with a `node_fault`."""
+    release_leases: float | None = None
+    """The group's release timeout, in leases, unless it is the default."""
     node_fault: Callable[[Nodes, str, float], Awaitable[None]] | None = None
     """It hits the leader, for all executables at once, between `join_at` and `run`."""
 
@@ -85,18 +90,18 @@ async def sigterm(trial: Trial) -> None:
 
 
 async def stuck_work(trial: Trial) -> None:
-    a = await trial.start(trial.member(), CONFORMANCE_STOP_MS="3600000")
+    a = await trial.start(trial.member(), CONFORMANCE_STOP_MS=FOREVER_MS)
     work = await trial.renewed(a)
     a.may_exit = a.relay.cut = True
     await _request_release(trial, a, a.record.roles.session_id, work.term)
-    # The kit learns of an exit a few turns of its event loop later, and a turn can stall. So the
-    # work counts only for as long as it has certainly run.
-    turns = [now()] * 3
-    limit = a.record.deadline(work.term) + trial.lease / 5
-    while not a.ended_by_force and turns[-3] < limit:
-        turns.append(now())
-        await asyncio.sleep(0.005)
-    work.end = min(work.end, turns[-3])
+    await trial.expect_forced_end(a, work, by_deadline=True)
+
+
+async def stuck_in_partition(trial: Trial) -> None:
+    a = await trial.start(trial.member(), CONFORMANCE_STOP_MS=FOREVER_MS)
+    work = await trial.renewed(a)
+    a.may_exit = a.relay.cut = True
+    await trial.expect_forced_end(a, work)
 
 
 async def duplicate_id(trial: Trial) -> None:
@@ -143,6 +148,19 @@ def _keeps_term(rule: str) -> Callable[[Trial], Awaitable[None]]:
 async def recovers(trial: Trial) -> None:
     a = trial.members[0]
     await trial.working(a, "A6", after=a.record.works[0])
+
+
+async def replaced_nodes(trial: Trial) -> None:
+    a = await trial.primary()
+    work = await trial.renewed(a)
+    last = a.relay.position
+    for position in {0, 1, 2} - {last}:
+        await a.relay.replace_node(position)
+    await trial.watch(1)
+    trial.expect_running(work, "when two nodes were replaced")
+    await a.relay.stop_node(last)
+    await trial.watch(1.1)
+    trial.expect_running(work, "when two nodes had been replaced, and the third was stopped")
 
 
 # Another cluster.
@@ -340,7 +358,16 @@ async def _request_release(trial: Trial, member: Member, session: bytes, term: i
     await trial.send(member, release_requested=request)
 
 
+_with_locks = partial(Scenario, feature="locks", needs_stream=True)
+
 SCENARIOS = {
+    "lock-in-member": _with_locks(partial(locks.inside_work, "in-member")),
+    "lock-in-lock": _with_locks(partial(locks.inside_work, "in-lock")),
+    "lock-later-holder": _with_locks(locks.later_holder, ("13",), release_leases=1.5),
+    "lock-other-cluster": _with_locks(locks.other_cluster, ("11",)),
+    "lock-exclusion": _with_locks(locks.exclusion, ("9", "15")),
+    "replaced-nodes": Scenario(replaced_nodes, feature="node-list", needs_stream=True),
+    "stuck-in-partition": Scenario(stuck_in_partition, ("13",), release_leases=0.5),
     "expired-lease": Scenario(expired_lease, ("4", "5", "A6"), ("1", "4"), needs_stream=True),
     "other-cluster": Scenario(other_cluster, ("11",), ("11",), needs_stream=True),
     "crash": Scenario(crash),
@@ -348,12 +375,14 @@ SCENARIOS = {
     "frozen-member": Scenario(frozen_member, ("1",)),
     "switchover": Scenario(switchover, ("9", "A6")),
     "sigterm": Scenario(sigterm, ("9", "A7")),
-    "stuck-work": Scenario(stuck_work, ("13",), late_stop="13", needs_stream=True),
+    "stuck-work": Scenario(stuck_work, ("13",), needs_stream=True),
     "renewed-credentials": Scenario(renewed_credentials),
     "slow-ack": Scenario(slow_ack, ("2", "4"), ("2", "4"), needs_stream=True),
     "ack-after-freeze": Scenario(ack_after_freeze, ("5",), needs_stream=True),
     "outdated-messages": Scenario(outdated_messages, ("10",), ("10",), needs_stream=True),
     "next-term": Scenario(next_term, ("6",), needs_stream=True),
+    "lock-cancelled": _with_locks(locks.cancelled, ("9",)),
+    "lock-lost-answer": _with_locks(locks.lost_answer, ("A5",)),
     "duplicate-id": Scenario(duplicate_id, ("16",)),
     "lower-term": Scenario(lower_term, ("12", "16"), needs_stream=True),
     "lost-open": Scenario(lost_open, ("A5",), needs_stream=True),

@@ -22,6 +22,9 @@ PATIENCE_MS = 15_000
 """How long a step may take, in addition to three leases."""
 POLL_S = 0.02
 JOB_INTERVAL_MS = 20
+FOREVER_MS = "3600000"
+EXIT_MS = 1000
+"""How long after the release timeout a client may begin to exit."""
 
 
 class Abandoned(Exception):
@@ -41,13 +44,21 @@ class Trial:
     """Held while a process of any trial starts. Many at once would stall those that run."""
     needs_stream: bool = False
     members: list[Member] = field(default_factory=list)
+    groups: list[tuple[LocalCluster, str]] = field(default_factory=list)
+    """Those that it has created."""
 
     def fail(self, text: str, *rules: str, certain: bool = True) -> None:
         self.outcome.findings.append(Finding(rules, text, certain))
 
-    async def create_group(self, cluster: LocalCluster) -> None:
+    async def create_group(
+        self, cluster: LocalCluster, suffix: str = "", release_leases: float | None = None
+    ) -> None:
+        name = self.folder.name + suffix
         spec = {"lease": timedelta(milliseconds=self.lease)}
-        await administer(cluster, "CreateGroup", name=self.folder.name, spec=spec)
+        if release_leases:
+            spec["release_timeout"] = release_leases * spec["lease"]
+        await administer(cluster, "CreateGroup", name=name, spec=spec)
+        self.groups.append((cluster, name))
 
     def member(self) -> Member:
         """The next of a, b and c. Its relay can be set up before it starts."""
@@ -118,6 +129,29 @@ class Trial:
         if work.end < now():
             self.fail(f"the work under term {work.term} stopped {when}", *rules, certain=False)
             raise Abandoned
+
+    async def expect_forced_end(
+        self, member: Member, work: Work, *, by_deadline: bool = False
+    ) -> None:
+        """Judges the end of work that hangs, and leaves only the time of its lease to `judge`."""
+        deadline = limit = member.record.deadline(work.term)
+        if not (by_deadline or "exit-by-deadline" in self.client.features):
+            limit += member.record.release_timeout + EXIT_MS + self.lease / 5
+        # The kit learns of an exit a few turns of its event loop later, and a turn can stall. So
+        # the work counts only for as long as it has certainly run.
+        turns = [now()] * 3
+        while not member.ended_by_force and turns[-3] < limit + self.lease / 5:
+            turns.append(now())
+            await asyncio.sleep(0.005)
+        end = min(work.end, turns[-3])
+        self.outcome.overrun_ms = overrun = max(0, round(end - deadline))
+        if end > limit:
+            text = (
+                f"{member.name}, under term {work.term}, still worked {overrun} ms after its "
+                f"deadline, and may do so for {limit - deadline:.0f} ms"
+            )
+            self.fail(text, "13", certain=False)
+        work.end = min(end, deadline)
 
     async def freeze(self, member: Member) -> None:
         """Stops it just before a job is due, so that this job precedes its timers when it wakes."""

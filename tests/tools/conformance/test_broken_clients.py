@@ -92,6 +92,19 @@ BROKEN = {
         },
     ),
     "waits-for-stuck-work": ("13", "stuck-work", {"this._checkStop()": "{}"}),
+    "ends-stuck-work-only-on-request": (
+        "13",
+        "stuck-in-partition",
+        {
+            "this._checkStop()": "{ if (!this.expired.term) this._checkStop() }",
+            "console.log('supports exit-by-deadline')": "",
+        },
+    ),
+    "exits-later-than-it-declares": (
+        "13",
+        "stuck-in-partition",
+        {"since < session.deadline": "!this.expired.term"},
+    ),
     "stops-at-the-deadline": (
         "15",
         "partition",

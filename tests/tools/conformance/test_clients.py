@@ -11,6 +11,7 @@ pytestmark = pytest.mark.slow
 
 NODE_FAULTS = [name for name, scenario in SCENARIOS.items() if scenario.node_fault]
 OTHER_FAULTS = [name for name in SCENARIOS if name not in NODE_FAULTS]
+NOT_IN_JAVASCRIPT = [name for name, scenario in SCENARIOS.items() if scenario.feature]
 needs = pytest.mark.needs
 
 
@@ -28,7 +29,9 @@ needs = pytest.mark.needs
 def test_the_clients_pass(tmp_path, languages, scenarios):
     for report in reports(tmp_path, scenarios, "--busy-host", *languages):
         assert report["findings"] == [], report["executable"]
-        assert report["scenarios"] == dict.fromkeys(scenarios, "passed")
+        lacks = NOT_IN_JAVASCRIPT if report["executable"] == "javascript" else []
+        expected = {name: "not supported" if name in lacks else "passed" for name in scenarios}
+        assert report["scenarios"] == expected
 
 
 @pytest.mark.parametrize(
@@ -40,6 +43,7 @@ def test_the_clients_pass(tmp_path, languages, scenarios):
             for case in [
                 ("sh -c 'echo no config >&2; exit 3'", "exited with status 3: no config"),
                 ("echo hello", "printed 'hello', but a line on stdout must be"),
+                ("echo supports lock", "but the features are"),
                 ("echo start 1 1798754955", "but the time in milliseconds since 1970 is"),
             ]
         ),
