@@ -2,6 +2,7 @@
 
 'use strict'
 
+const { isIP } = require('node:net')
 const { join } = require('node:path')
 const grpc = require('@grpc/grpc-js')
 const loader = require('@grpc/proto-loader')
@@ -25,4 +26,18 @@ const NEW_CONNECTION = {
   'grpc.enable_retries': 0
 }
 
-module.exports = { MemberService, DiscoveryService, NEW_CONNECTION }
+// grpc-js passes an endpoint's host to TLS as the server name, and from version 25 on, Node.js
+// refuses an IP address there. It accepts one with a final dot, and removes that dot before it
+// looks for the address in the certificate. This works with any credentials that the caller passes.
+function serverName (endpoint) {
+  const host = endpoint.replace(/^(dns|ipv4|ipv6):\/*|:\d+$|[[\]]/g, '')
+  const refused = isIP(host) && parseInt(process.versions.node) >= 25
+  return refused ? { 'grpc.ssl_target_name_override': `${host}.` } : {}
+}
+
+/** A client of `Service`, on a new connection. */
+function connect (Service, endpoint, credentials) {
+  return new Service(endpoint, credentials, { ...NEW_CONNECTION, ...serverName(endpoint) })
+}
+
+module.exports = { MemberService, DiscoveryService, connect }

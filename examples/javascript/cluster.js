@@ -4,10 +4,14 @@
 
 const { setTimeout: sleep } = require('node:timers/promises')
 const grpc = require('@grpc/grpc-js')
-const { DiscoveryService, NEW_CONNECTION } = require('./api')
+const { DiscoveryService, connect } = require('./api')
 
 const ASK_MS = 2000
 const STRAGGLERS_MS = 500 // How long the other endpoints are awaited after the first answer.
+
+// By endpoints and named cluster: the cluster that this process has found there. A later member
+// begins with it, or it could repeat the terms of an earlier one in a rebuilt cluster.
+const remembered = new Map()
 
 function parse (text) {
   const [id, uid = ''] = text.split('/')
@@ -28,8 +32,9 @@ class Cluster {
   constructor (group, { endpoints, credentials, token, cluster }) {
     Object.assign(this, { group, endpoints, login: { credentials, token } })
     this.named = cluster ? parse(cluster) : null
+    this.key = JSON.stringify([[...endpoints].sort(), cluster || ''])
     // No session is opened while this is null. A single endpoint cannot disagree with another.
-    this.own = endpoints.length === 1 && !cluster ? parse('') : null
+    this.own = remembered.get(this.key) ?? (endpoints.length === 1 && !cluster ? parse('') : null)
   }
 
   get credentials () { return current(this.login.credentials) }
@@ -47,7 +52,7 @@ class Cluster {
   /** Whether a response may be used. Older nodes do not check the metadata. */
   admits (header) {
     const seen = identityIn(header)
-    if (!this.own.id) this.own = seen
+    if (!this.own.id) this._adopt(remembered.get(this.key) ?? seen)
     if (seen.id !== this.own.id) return false
     this.own.uid ||= seen.uid // A cluster gets its UID when it is upgraded.
     return seen.uid === this.own.uid
@@ -65,7 +70,8 @@ class Cluster {
       const problem = own ? 'the endpoints lead to different clusters' : 'the named cluster does not answer'
       throw new Error(`${problem} (${describe(answers)}): correct the endpoints or the cluster's name`)
     }
-    this.own = { ...own, uid: own.uid || (named && same(own, named) ? named.uid : '') }
+    const uid = own.uid || (named && same(own, named) ? named.uid : '')
+    this._adopt(remembered.get(this.key) ?? { ...own, uid })
   }
 
   /** After a refusal: moves to a cluster that was restored from this one. Throws if there is none. */
@@ -75,11 +81,16 @@ class Cluster {
     const restored = working.find((one) => restoredFrom(one, this.own))
     const others = answers.filter((one) => !same(one, this.own))
     if (restored && !hasLease() && !working.some((one) => same(one, this.own))) {
-      this.own = restored
+      this._adopt(restored)
     } else if (others.length) {
       throw new Error(`an endpoint does not belong to the cluster ${format(this.own)} (${describe(others)}): ` +
-        'correct the endpoints, or restart this member if its cluster is gone for good')
+        'correct the endpoints, or restart this process if its cluster is gone for good')
     }
+  }
+
+  _adopt (identity) {
+    this.own = identity
+    if (identity.id) remembered.set(this.key, identity)
   }
 
   /** Asks all endpoints for their cluster. Throws if none tells. */
@@ -96,7 +107,7 @@ class Cluster {
   }
 
   async _ask (endpoint) {
-    const client = new DiscoveryService(endpoint, this.credentials, NEW_CONNECTION)
+    const client = connect(DiscoveryService, endpoint, this.credentials)
     const call = (method, request) => new Promise((resolve, reject) => {
       const options = { deadline: Date.now() + ASK_MS }
       client[method](request, this.metadata(), options, (error, reply) => error ? reject(error) : resolve(reply.header))

@@ -4,7 +4,7 @@
 
 'use strict'
 
-const { MemberService, NEW_CONNECTION } = require('./api')
+const { MemberService, connect } = require('./api')
 const { now } = require('./clock')
 const { Cluster } = require('./cluster')
 
@@ -98,7 +98,7 @@ class Streams {
   _open () {
     const { endpoints, credentials, own } = this.cluster
     const position = this.next++ % endpoints.length
-    const client = new MemberService(endpoints[position], credentials, NEW_CONNECTION)
+    const client = connect(MemberService, endpoints[position], credentials)
     const stream = { position, client, call: client.Session(this.cluster.metadata(own)) }
     const fail = (error) => {
       if (!this.all.includes(stream)) return

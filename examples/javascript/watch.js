@@ -2,20 +2,12 @@
 
 'use strict'
 
-const { join } = require('node:path')
 const grpc = require('@grpc/grpc-js')
-const loader = require('@grpc/proto-loader')
+const { DiscoveryService, connect } = require('./api')
 const { endpoints, credentials, token } = require('./environment')
 
-const { DiscoveryService } = grpc.loadPackageDefinition(
-  loader.loadSync('coord/api/v1/discovery.proto', {
-    includeDirs: [join(__dirname, '..', '..', 'proto')],
-    longs: String
-  })
-).coord.api.v1
-
 const group = process.argv[2]
-const client = new DiscoveryService(endpoints[0], credentials())
+const client = connect(DiscoveryService, endpoints[0], credentials())
 const metadata = new grpc.Metadata()
 if (token()) metadata.set('authorization', `Bearer ${token()}`)
 
@@ -29,7 +21,7 @@ function fail (error) {
 client.GetPrimary({ group }, metadata, (error, reply) => {
   if (error) fail(error)
   print(reply.slot)
-  client.Watch({ group, afterIndex: reply.header.appliedIndex }, metadata)
-    .on('data', ({ groups = [] }) => groups.forEach(({ slots }) => print(slots[0])))
+  client.Watch({ group, after_index: reply.header.applied_index }, metadata)
+    .on('data', ({ groups }) => groups.forEach(({ slots }) => print(slots[0])))
     .on('error', fail)
 })

@@ -5,13 +5,17 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
 
+import grpc.aio
 import pytest
 
 import coord
+from coord.api.v1 import member_pb2_grpc
+from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster, spawn
 from tests.support.client.scripted_nodes import ScriptedNodes
 from tests.support.cluster.routes import ROUTES, open_route
@@ -43,13 +47,64 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install_javascript(tmp_path_factory.mktemp("javascript"))
 
 
+@pytest.fixture(
+    scope="module", params=["installed", pytest.param("newest", marks=pytest.mark.extended)]
+)
+def nodejs(request, tmp_path_factory):
+    if request.param == "installed":
+        return NODE
+    if not shutil.which("micromamba"):
+        unavailable("needs micromamba, to install the newest Node.js from conda-forge")
+    prefix = tmp_path_factory.mktemp("nodejs") / "newest"
+    options = ("--yes", "--quiet", "--override-channels", "--channel", "conda-forge")
+    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, "nodejs"], check=True)
+    return str(prefix / "bin/node")
+
+
+@pytest.mark.parametrize(
+    ("host", "certified"),
+    [
+        ("127.0.0.1", ["127.0.0.1"]),
+        ("localhost", ["localhost"]),
+        ("127.0.0.1", ["127.0.0.2", "localhost"]),
+        ("localhost", ["127.0.0.1"]),
+    ],
+)
+async def test_the_certificate_must_have_the_endpoints_host(
+    tmp_path, example, nodejs, host, certified
+):
+    ca = create_authority(tmp_path)
+    certificate, key = issue(tmp_path, "n1", hosts=certified)
+    tls = grpc.ssl_server_credentials([(key.read_bytes(), certificate.read_bytes())])
+    async with ScriptedNodes(1) as nodes:
+        server = grpc.aio.server()
+        member_pb2_grpc.add_MemberServiceServicer_to_server(nodes.all[0], server)
+        port = server.add_secure_port(f"{host}:0", tls)
+        await server.start()
+        nodes.push_async_callback(server.stop, None)
+        log = tmp_path / "member.log"
+        member = await spawn(
+            *(nodejs, str(example / "service.js"), "a"),
+            log=log,
+            endpoints=[f"{host}:{port}"],
+            variables={"COORD_CA": str(ca)},
+        )
+        nodes.push_async_callback(member.wait)
+        nodes.callback(member.kill)
+        await eventually(lambda: nodes.streams or "retries" in log.read_text())
+        assert bool(nodes.streams) == (host in certified), log.read_text()
+        assert nodes.streams or "does not match certificate" in log.read_text()
+
+
 @pytest.mark.parametrize("kind", ROUTES)
-async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) -> None:
+async def test_grpc_js_works_with_tls(
+    tmp_path: Path, example: Path, nodejs: str, kind: str
+) -> None:
     async with open_route(tmp_path, kind) as route, AsyncExitStack() as stack:
 
         async def start(program: str, argument: str) -> asyncio.subprocess.Process:
             process = await spawn(
-                *(NODE, str(example / program), argument),
+                *(nodejs, str(example / program), argument),
                 log=tmp_path / f"{argument}.log",
                 pipe=True,
                 endpoints=route.endpoints,
@@ -148,7 +203,7 @@ fs.readFileSync = (path, ...rest) => {
 """Every thread loads it. The file `paused` has the seconds that only MISSED_BY has counted."""
 SCRIPTED = """
 const { Member } = require('./member')
-const member = new Member('payments', 'a', {
+const join = () => new Member('payments', 'a', {
   ...require('./environment'),
   onError: (error) => console.log(`error: ${error.message}`),
   onPromote: (term) => console.log(`promoted, term ${term}`),
@@ -158,6 +213,8 @@ const member = new Member('payments', 'a', {
     console.log(`demoted, term ${term}: ${why}`)
   })
 })
+let member = join()
+process.on('SIGHUP', () => member.leave().then(() => { member = join() }))
 process.on('SIGTERM', () => {
   member.leave().then(() => setTimeout(() => process.exit(), 100))
   console.log('leaving')
@@ -450,6 +507,22 @@ async def test_a_member_joins_none_of_two_clusters_unless_one_is_named(scripted)
         stream, _ = await nodes.next("open")
         assert stream.metadata["coord-cluster-id-bin"] == b"shop"
         assert stream.metadata["coord-cluster-uid-bin"] == b"b2"
+
+
+@pytest.mark.parametrize("count", [1, 2])
+async def test_a_later_member_stays_with_the_cluster_of_its_process(scripted, count):
+    async with scripted(count) as (nodes, member):
+        await promote(nodes, member)
+        for node in nodes.all:
+            node.acknowledges = False
+        member.send_signal(signal.SIGHUP)
+        await nodes.next("close")
+        for node in nodes.all:
+            node.header.cluster_uid = "b2"
+        stream, _ = await nodes.fresh("open")
+        assert stream.metadata.get("coord-cluster-uid-bin") == b"a1"
+        stream.send(opened=opened(NEW))
+        await wait_for_output(member, "does not belong to the cluster shop/a1")
 
 
 async def test_a_member_leaves_its_cluster_only_for_one_restored_from_it(scripted):
