@@ -174,7 +174,10 @@ def locks(host, name):
         program = host.script(names + host.read(name) + others + host.read(name))
         program.expect("skipped:")
         assert "sent" not in program.output()
-    assert f"sent x {term + 1}\nsent y {term + 1}\nsent {term + uses}\n" in program.finish()
+    output = program.finish()
+    assert f"sent x {term + 1}\nsent y {term + 1}\n" in output
+    assert f"sent {term + uses}\n" in output
+    assert "current_grant" not in others or f"sent {term + 2}\n" in output
 
 
 @runs("docstrings.py")
