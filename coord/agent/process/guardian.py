@@ -41,8 +41,10 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1", "left": bool}     see `ExitStatus`; "left" is optional
 
-The "main" program counts as ended only when all of its descendants have exited. "spared" processes
-are demotion hooks: the deadline neither kills them nor prevents them from starting.
+The "main" program counts as ended only when all of its descendants have exited. Any other process
+that has to be killed is killed with its descendants, and ends with them; older guardians kill only
+its process group. "spared" processes are demotion hooks: the deadline neither kills them nor
+prevents them from starting.
 """
 
 import json
@@ -220,6 +222,7 @@ class Guardian:
     read_host_clock = staticmethod(read_host_clock)
     signal_group = staticmethod(signal_group)
     orphans = staticmethod(procfs.orphans)
+    descendants = staticmethod(procfs.descendants)
     adopted_groups = staticmethod(procfs.child_groups)
     log = staticmethod(log)
 

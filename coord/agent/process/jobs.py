@@ -53,6 +53,9 @@ class JobHost(Protocol):
     def orphans(self, running: Container[int]) -> list[int] | None:
         """All descendants but `running` and theirs; None if unknown."""
 
+    def descendants(self, pid: int) -> list[int]:
+        """Parents come before their children. May be incomplete."""
+
     def adopted_groups(self, running: Container[int]) -> list[int]:
         """The process groups of all children but `running`, as far as they are known."""
 
@@ -92,6 +95,9 @@ class Job:
     """It has outlasted its stop timeout or the kill deadline."""
     left_processes: bool = False
     """Others have outlived its first process, and were killed."""
+    dying: set[int] = field(default_factory=set)
+    """The descendants that were killed with a hook, check or tool, and may still exist. It has not
+    ended before they have."""
     kill_at_ns: int | None = None
     result: str = ""
     """The exit status of its first process; empty while that runs."""
@@ -206,7 +212,7 @@ class Jobs:
             self._host.kill(agent)  # While the socket is open, this pid is the agent's.
             self._host.log("the agent hung and was killed")
         for job in list(self._jobs.values()):
-            if job.result and not (job.main and (self._leftovers or self._draining)):
+            if job.result and not self._has_processes(job):
                 del self._jobs[job.name]
                 self._last_result = job.result if job.main else self._last_result
                 self._host.send({"ended": job.name, "how": job.result, "left": job.left_processes})
@@ -231,8 +237,25 @@ class Jobs:
             timeouts.append(self._deadline.timeout_ms(now) or 0)
         return min(timeouts, default=None)
 
+    def _has_processes(self, job: Job) -> bool:
+        """For a job whose first process has exited: whether its end must wait for others."""
+        if job.main:
+            return self._leftovers or self._draining
+        running = {other.pid for other in self._jobs.values() if not other.result}
+        if job.dying and (left := self._host.orphans(running)) is not None:
+            job.dying.intersection_update(left)
+        return bool(job.dying)
+
+    def _kill_with_descendants(self, job: Job) -> None:
+        """Commands such as `timeout` leave the process group. Once their parent is dead, nothing
+        tells them from the program's processes."""
+        descendants = self._host.descendants(job.pid)
+        job.dying.update(descendants)
+        for pid in (job.pid, *descendants):
+            self._host.signal_group(pid, signal.SIGKILL)
+
     def _kill(self, *, expired: bool) -> None:
-        """Signals come first: they need no descriptor, no memory and no /proc."""
+        """At the deadline, signals come first: they need no descriptor, no memory and no /proc."""
         host, jobs = self._host, self._jobs.values()
         now_ns = host.now()[0]
         overdue = [
@@ -242,7 +265,9 @@ class Jobs:
             or (job.kill_at_ns is not None and now_ns >= job.kill_at_ns)
         ]
         for job in overdue:
-            if not (job.result and job.tree):  # Its pid may have been reused by now.
+            if not (job.main or job.result or expired):
+                self._kill_with_descendants(job)
+            elif not (job.result and (job.tree or job.dying)):  # Its pid may be reused by now.
                 host.signal_group(job.pid, signal.SIGKILL)
         main = next((job for job in jobs if job.main), None)
         left: list[int] | None = []
@@ -307,6 +332,8 @@ class Jobs:
         if job.kill_at_ns is None and not job.result:
             if job.ordered:
                 self._signal_in_order(job)
+            elif job.signal == signal.SIGKILL and not job.main:
+                self._kill_with_descendants(job)
             else:
                 self._signal(job, job.pid, job.signal)
             job.kill_at_ns = self._after(job.stop_timeout_ms)

@@ -109,6 +109,13 @@ def children(pid: int) -> list[int]:
     return found
 
 
+def descendants(pid: int) -> list[int]:
+    """Parents come before their children. May be incomplete."""
+    with suppress(MemoryError):
+        return _with_descendants(children(pid))
+    return []
+
+
 def kill_tree(root: int) -> None:
     """Kills a guardian that has failed to act, and all descendants that can be found."""
     for pid in _with_descendants([root]):

@@ -38,6 +38,19 @@ async def daemon_pid(marker: Path) -> int:
     return int(await eventually(lambda: marker.exists() and marker.read_text()))
 
 
+@pytest.mark.parametrize("wrapper", ["timeout 1000", "setsid"])
+async def test_a_killed_hook_ends_with_its_descendants_and_no_others(tmp_path, is_alive, wrapper):
+    script = f"{wrapper} sh -c 'echo $$ > {tmp_path}/child; exec sleep 1000'; true"
+    async with guarded(tmp_path) as (processes, _):
+        processes.run((sys.executable, "-ISc", DAEMONIZES, f"{tmp_path}/daemon"), {}, main=True)
+        hook = processes.run(("sh", "-c", script), {})
+        child, daemon = await daemon_pid(tmp_path / "child"), await daemon_pid(tmp_path / "daemon")
+        processes.stop(hook)
+        await hook.ended
+        assert not is_alive(child)
+        assert is_alive(daemon)
+
+
 async def test_a_program_counts_as_exited_only_after_its_daemons(
     tmp_path: Path, is_alive: Any
 ) -> None:

@@ -163,6 +163,9 @@ class SimGuardian:
             return None
         return [pid for pid in programs.children if programs.parents.get(pid, pid) not in running]
 
+    def descendants(self, pid: int) -> list[int]:
+        return [child for child, parent in self._programs.parents.items() if parent == pid]
+
     def adopted_groups(self, running: Container[int]) -> list[int]:
         return self.orphans(running) or []
 
