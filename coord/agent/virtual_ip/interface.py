@@ -32,6 +32,10 @@ RECORDS_VARIABLE: Final = "COORD_VIRTUAL_IPS"
 """A directory in which `deploy/virtual-ip clear` finds the addresses to remove. systemd runs that
 when the service has stopped."""
 
+_timed_out: dict[asyncio.subprocess.Process, str] = {}
+"""Killed runs of `ip` and their commands, until they are seen to have exited. One that waits in the
+kernel can still add an address, so nothing counts as read or removed meanwhile."""
+
 
 @dataclass(frozen=True, slots=True)
 class Assigned:
@@ -258,6 +262,10 @@ def find_program(name: str) -> str | None:
 async def run(program: str, *arguments: str) -> str:
     """Returns the output. Raises Unavailable with the program's message."""
     pipe, command = asyncio.subprocess.PIPE, " ".join((program, *arguments))
+    for earlier in list(_timed_out):
+        if earlier.returncode is None:
+            raise Unavailable(f"{_timed_out[earlier]}: was killed, but has not exited; see dmesg")
+        del _timed_out[earlier]
     try:
         process = await asyncio.create_subprocess_exec(
             find_program(program) or program, *arguments, stdout=pipe, stderr=pipe
@@ -268,6 +276,8 @@ async def run(program: str, *arguments: str) -> str:
         async with asyncio.timeout(scaled(TIMEOUT_S)):
             output, errors = await process.communicate()
     except TimeoutError:
+        if program != "arping":
+            _timed_out[process] = command
         raise Unavailable(f"{command}: did not finish within {scaled(TIMEOUT_S):g} s") from None
     finally:
         if process.returncode is None:

@@ -1,11 +1,14 @@
 """The position in a standby's record of events."""
 
 import asyncio
+import threading
 from unittest.mock import AsyncMock, Mock
 
 from coord.agent.databases.mysql.events.scheduler import RECORD, Events, Record
 from coord.agent.databases.mysql.server import binlog
+from coord.agent.databases.storage import files
 from tests.support.agent.mysql import mysql
+from tools.polling import eventually
 
 
 async def test_no_position_is_recorded_while_the_binary_log_is_replaced(tmp_path, monkeypatch):
@@ -37,3 +40,25 @@ async def test_a_scheduler_that_a_client_starts_during_a_promotion_stays_on(tmp_
     await Events(control, Mock(node_ms=lambda: 0)).on_primary(1)
     control.execute.assert_not_called()
     assert Record.decode((tmp_path / RECORD).read_text()).scheduler
+
+
+async def test_a_cancelled_write_does_not_replace_a_later_record(tmp_path, monkeypatch):
+    old, new = Record(scheduler=False), Record(scheduler=True)
+    began, proceed, written = threading.Event(), threading.Event(), []
+
+    def write(path, text, owner):
+        if text == old.encode():
+            began.set()
+            proceed.wait(60)
+        written.append(text)
+
+    monkeypatch.setattr(files, "write", write)
+    events = Events(Mock(server=Mock(settings=mysql(tmp_path), data=tmp_path)), Mock())
+    first = asyncio.create_task(events._save(old))
+    await eventually(began.is_set)
+    first.cancel()
+    second = asyncio.create_task(events._save(new))
+    await asyncio.wait([second], timeout=0.05)
+    proceed.set()
+    await second
+    assert written == [old.encode(), new.encode()]

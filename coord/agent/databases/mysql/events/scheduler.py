@@ -10,6 +10,7 @@ import asyncio
 import json
 import logging
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -110,7 +111,9 @@ class Events:
         """The newest record; None until `_load`."""
         self._saved: Record | None = None
         """The record on disk. It differs from `_record` at most in an earlier position, which only
-        makes a promotion read more of the log."""
+        makes a promotion read more of the log. None if it is unknown."""
+        self._writer = ThreadPoolExecutor(1)
+        """One thread, so that a cancelled write cannot replace the next role's record."""
         self._watching = asyncio.Lock()
         """Keeps a standby from saving a position of the binary log while that log is replaced."""
         self._complete_at: dict[int, int] = {}
@@ -267,8 +270,11 @@ class Events:
         near = old and new and old.file == new.file and 0 <= new.offset - old.offset < SAVE_BYTES
         if self._saved != (replace(record, position=old) if near else record):
             file = self._server.data / RECORD
+            self._saved = None  # A cancelled call may still write.
             try:
-                await asyncio.to_thread(files.write, file, record.encode(), self._server.settings)
+                await asyncio.get_running_loop().run_in_executor(
+                    self._writer, files.write, file, record.encode(), self._server.settings
+                )
             except OSError as error:
                 raise StorageError(f"cannot write {file}: {error}") from None
             self._saved = record

@@ -75,7 +75,7 @@ class MysqlProvisioner(Provisioner):
         host, port = split_address(source)
         files = (("ca", settings.tls_ca), ("cert", settings.tls_cert), ("key", settings.tls_key))
         # The target must not exist. It holds at most what an earlier attempt copied.
-        await asyncio.to_thread(shutil.rmtree, staging.data, ignore_errors=True)
+        await self._directory.in_thread(lambda: shutil.rmtree(staging.data, ignore_errors=True))
         await self._query(
             socket,
             f"SET GLOBAL clone_valid_donor_list = {quoted(f'{host}:{port}')}",
