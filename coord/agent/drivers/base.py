@@ -86,3 +86,8 @@ class RetryLater(Unavailable):
     """Raised by `prepare` or `change_role` if the program is not at fault, for example because no
     coordinator answers. The call is repeated after a short delay and uses none of the restart
     budget."""
+
+
+class Refused(Unavailable):
+    """Raised by `change_role` if the program has answered with an error, or was certainly not
+    reached. After any other failure, and after a cancellation, it may still apply the change."""

@@ -4,7 +4,7 @@ import asyncio
 import json
 import re
 
-from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.base import Refused, RoleContext
 from coord.agent.drivers.findings import Finding, warning
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of, without_url
@@ -15,6 +15,8 @@ from coord.system.timeouts import effective_ms
 from coord.tls.openssl import https_context
 
 SUCCESS_STATUSES = (200, 201, 202, 204)
+GATEWAY_STATUSES = (502, 504)
+"""With these, a proxy says that it has no answer from the program."""
 JSON_HEADERS = {"Content-Type": "application/json"}
 FOLLOWING = re.compile("COORD_PRIMARY|replicaof|slaveof", re.IGNORECASE)
 """In a command, shows that standbys follow the primary even without `on_standby`."""
@@ -34,13 +36,9 @@ class HookDriver:
             change: hook for change in RoleChange if (hook := getattr(hooks, change.value))
         }
         self.role_changes = frozenset(self._hooks)
-        self._unanswered_promotions = 0
-        """Requests to the URL of on_promote since the program's start that are pending or were
-        abandoned. Unlike a command, a request cannot be killed: a stalled server may handle it
-        after that of on_demote, and would then work without a kill deadline."""
 
     async def prepare(self, context: RoleContext) -> None:
-        self._unanswered_promotions = 0
+        pass
 
     def resume(self, context: RoleContext) -> None:
         pass
@@ -52,23 +50,17 @@ class HookDriver:
         hook, timeout_ms = self._hooks[change], effective_ms(self._timeout_ms)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                if "://" in hook[0] and change == RoleChange.PROMOTE:
-                    self._unanswered_promotions += 1
-                    failure = await _post(hook[0], context)
-                    self._unanswered_promotions -= 1
-                elif "://" in hook[0]:
-                    failure = await _post(hook[0], context)
-                else:
-                    result = await self._processes.call(
-                        hook, context.environment(), spared=change != RoleChange.PROMOTE
-                    )
-                    failure = "" if result.succeeded else result.text
+                if "://" in hook[0]:
+                    await _post(hook, context)
+                    return
+                result = await self._processes.call(
+                    hook, context.environment(), spared=change != RoleChange.PROMOTE
+                )
         except TimeoutError:
             failure = f"did not finish within {timeout_ms} ms and was killed"
-        if failure:
-            raise Unavailable(f"{name_of(hook)}: {failure}")
-        if change == RoleChange.DEMOTE and self._unanswered_promotions:
-            raise Unavailable("the program has not answered on_promote, and may still act on it")
+            raise Unavailable(f"{name_of(hook)}: {failure}") from None
+        if not result.succeeded:  # Not `Refused`: it may have given up on a request of its own.
+            raise Unavailable(f"{name_of(hook)}: {result.text}")
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         hook = self._hooks.get(RoleChange.DEMOTE, ())
@@ -92,21 +84,24 @@ def examine_restarts(program: Program, hooks: Hooks) -> list[Finding]:
     return [warning(message)]
 
 
-async def _post(url: str, context: RoleContext) -> str:
-    """Posts the context's environment variables as a JSON object. Returns why that failed, or an
-    empty string."""
+async def _post(hook: tuple[str, ...], context: RoleContext) -> None:
+    """Posts the context's environment variables as a JSON object. Raises Unavailable."""
     import aiohttp  # Takes a tenth of a second to import.
 
     try:
         async with (
             aiohttp.ClientSession() as http,
             http.post(
-                url,
+                hook[0],
                 data=json.dumps(context.environment()),
                 headers=JSON_HEADERS,
                 ssl=https_context(),
             ) as response,
         ):
-            return "" if response.status in SUCCESS_STATUSES else f"status {response.status}"
+            if response.status in SUCCESS_STATUSES:
+                return
+            failure, known = f"status {response.status}", response.status not in GATEWAY_STATUSES
     except (aiohttp.ClientError, ValueError) as error:
-        return without_url(str(error)) or type(error).__name__
+        failure = without_url(str(error)) or type(error).__name__
+        known = isinstance(error, aiohttp.ClientConnectorError | aiohttp.InvalidURL)
+    raise (Refused if known else Unavailable)(f"{name_of(hook)}: {failure}")

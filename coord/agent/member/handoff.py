@@ -42,6 +42,9 @@ class AgentHandoff:
     """See `RollingRestart.to_json`. Only during the member's step of a rolling restart."""
     timeout_factor: float | None = None
     """See `timeouts`. Only if it is not 1. In failsafe mode, no node may be there to repeat it."""
+    unknown_promotion: bool = False
+    """See `Attempt.unknown_promotion`. Only if true. It is not in `program`, where earlier releases
+    reject unknown keys."""
 
     def to_json(self) -> dict[str, Any]:
         fields = {
@@ -55,6 +58,7 @@ class AgentHandoff:
             "virtual_ip": self.virtual_ip,
             "restart": self.restart,
             "timeout_factor": self.timeout_factor,
+            "unknown_promotion": self.unknown_promotion or None,
         }
         return {key: value for key, value in fields.items() if value is not None}
 
@@ -72,6 +76,7 @@ class AgentHandoff:
             virtual_ip=fields.get("virtual_ip"),
             restart=fields.get("restart"),
             timeout_factor=fields.get("timeout_factor"),
+            unknown_promotion=fields.get("unknown_promotion", False),
         )
 
 
@@ -123,6 +128,7 @@ class HandoffWriter:
                 virtual_ip=self._addresses.to_json(promoted=program.working is not None),
                 restart=self._restart(),
                 timeout_factor=scaled(1) if scaled(1) > 1 else None,
+                unknown_promotion=self._supervisor.unknown_promotion,
             ).to_json()
         if state != self._stored:
             self._stored = state

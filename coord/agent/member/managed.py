@@ -255,7 +255,12 @@ class ManagedMember:
             saved = replace(saved, began=True)
         now = self._now()
         self._supervisor.resume(
-            now, saved, left_ms=handoff.until_ms - now, lease_ms=lease_ms, pause=inherited.pause
+            now,
+            saved,
+            left_ms=handoff.until_ms - now,
+            lease_ms=lease_ms,
+            pause=inherited.pause,
+            unknown_promotion=inherited.unknown_promotion,
         )
         self._program.process = handoff.main
         if handoff.main is None:
@@ -396,11 +401,14 @@ def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan)
     }
     if not addresses.is_empty:
         checks[ADDRESS_CHECK] = CheckRule(host=True)
+    has_data, on_standby = isinstance(driver, DatabaseDriver), settings.hooks.on_standby
     return Rules(
         always=program.run == Run.ALWAYS,
         role_changes=driver.role_changes,
         role_specific_start=driver.role_specific_start,
-        has_data=isinstance(driver, DatabaseDriver),
+        # A database gets its role from its driver, which only notifies the hooks.
+        awaits_standby=bool(on_standby) and "://" in on_standby[0] and not has_data,
+        has_data=has_data,
         checks=checks,
         stop_timeout_ms=program.stop_timeout_ms,
         start_timeout_ms=timeouts.effective_ms(program.start_timeout_ms),

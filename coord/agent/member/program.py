@@ -7,7 +7,7 @@ from typing import Final
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.databases.base import DatabaseDriver
-from coord.agent.drivers.base import Driver, RetryLater, RoleContext
+from coord.agent.drivers.base import Driver, Refused, RetryLater, RoleContext
 from coord.agent.health.checks import Checks
 from coord.agent.member.exit_causes import ended_by_itself, find_cause, find_server_cause
 from coord.agent.member.pending_settings import PendingSettings
@@ -122,8 +122,11 @@ class ProgramRunner:
         def finished(done: asyncio.Future[None]) -> None:
             reason = error_message(done)
             retry = self._must_retry(done)
+            unknown = done.cancelled() or not isinstance(done.exception(), Refused | None)
             self._apply(
-                self._supervisor.role_change_finished(self._now(), not reason, reason, retry=retry)
+                self._supervisor.role_change_finished(
+                    self._now(), not reason, reason, retry=retry, unknown=unknown
+                )
             )
 
         task.add_done_callback(finished)

@@ -13,7 +13,8 @@ The rules:
    of the lease, at most a quarter of it, so one lost heartbeat stops nothing. If a pause or a stall
    has taken the agent into that period, it first waits briefly for a renewal.
 3. A program that cannot be demoted is stopped. That is the case without `on_demote`, or if it
-   fails. With `run = "always"`, the program then restarts as a standby.
+   fails. It is also stopped, after `on_demote`, if the outcome of a promotion is unknown, because
+   that may yet take effect. With `run = "always"`, the program then restarts as a standby.
 4. A program that exits or fails its checks is restarted: at once the first time, then with growing
    delays. The member keeps its role meanwhile, because a restart is faster than any failover. When
    the restart budget is used up, it steps down at once instead of letting the lease expire. Waiting
@@ -88,6 +89,10 @@ UNHEALTHY_MS = 1000
 restart delay."""
 OFFER_MS = 3000
 """How long the coordinator gets to move a hung database's slot, before the restart begins."""
+RETURN_MS = 2000
+"""How long a release waits for the restart of a program that was stopped only because its promotion
+has failed. The next on_promote may compare its data with this program's, as that of Redis does. If
+it failed whenever this program is down, the members would stop in turn, and none be promoted."""
 CAUSES_LOGGED = 5
 """Per check and start. A cause may differ with every attempt, for example by a timestamp."""
 
@@ -155,6 +160,9 @@ class Supervisor:
         from here, so that a long delay does not restore the budget."""
         self._retry_at_ms = MemberMs(0)
         """Like `_restart_at_ms`, for a retry that counts as no failure. A new grant clears it."""
+        self._return_by_ms = MemberMs(0)
+        """Until then, the program starts despite these delays, and `Stopped` waits until it is
+        ready. See RETURN_MS."""
         self._failed_starts = FailedStarts()
         """Consecutive failed starts (rule 8). Reset once the program has shown that it can start,
         or fails in another way."""
@@ -195,6 +203,11 @@ class Supervisor:
     def holding(self) -> Grant | None:
         """The grant under which the virtual IPs belong on this host."""
         return self._work.grant if self._work and self._work.wants_addresses else None
+
+    @property
+    def unknown_promotion(self) -> bool:
+        """See `Attempt.unknown_promotion`."""
+        return self._attempt is not None and self._attempt.unknown_promotion
 
     @property
     def _joined(self) -> bool:
@@ -309,6 +322,7 @@ class Supervisor:
             self._stop_deadline_ms(),
             self._restart_at_ms,
             self._retry_at_ms,
+            self._return_by_ms,
             self._start_deadline_ms(),
         ]
         if self.problem or self._doubts_checks():
@@ -345,6 +359,7 @@ class Supervisor:
         left_ms: int,
         lease_ms: int,
         pause: Mapping[str, str] | None = None,
+        unknown_promotion: bool = False,
     ) -> None:
         """Restores a previous agent's state. No action follows until the caller has passed on what
         the member still owns: `promoted`, if it applies, and then `joined`.
@@ -362,6 +377,9 @@ class Supervisor:
                 work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
         if handoff.began:
             attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
+            # Agents of all releases save this state before they begin a promotion.
+            promoting = handoff.working is not None and handoff.ready and not handoff.serving
+            attempt.unknown_promotion = unknown_promotion or promoting
             self._started_ms = now
             if handoff.ready:
                 attempt.phase, attempt.launch = Phase.READY, Launch.INHERITED
@@ -480,7 +498,8 @@ class Supervisor:
         expected = expected or self._releasing
         if retry and not expected:
             self._retry_at_ms = now + RETRY_MS
-        self._attempt = None
+        returns = self._attempt is not None and self._attempt.returns_at_once
+        self._attempt, self._return_by_ms = None, now + RETURN_MS if returns else now
         if self._work:
             self._work.lose_promotion()
         for name, rule in self.rules.checks.items():
@@ -538,10 +557,18 @@ class Supervisor:
         return self._reconcile(now)
 
     def role_change_finished(
-        self, now: MemberMs, good: bool, detail: str = "", *, retry: bool = False
+        self,
+        now: MemberMs,
+        good: bool,
+        detail: str = "",
+        *,
+        retry: bool = False,
+        unknown: bool = False,
     ) -> list[Action]:
         """The driver has finished a role change. `retry`: it failed through no fault of the
-        program."""
+        program. `unknown`: it failed or was cancelled, but may still take effect."""
+        if self.change == RoleChange.PROMOTE and self._attempt and unknown:
+            self._attempt.unknown_promotion = True
         change, self._change = self._change, None
         if change is None or change.interrupted:
             return self._reconcile(now)
@@ -695,8 +722,9 @@ class Supervisor:
             outdated = change.kind == RoleChange.PROMOTE and (
                 desired != self.active_grant or self.phase != Phase.READY
             )
+            promotion_due = desired is not None and not self.rules.awaits_standby
             outdated |= change.kind == RoleChange.STANDBY and (
-                self._leaving or desired is not None or self.phase != Phase.READY
+                self._leaving or promotion_due or self.phase != Phase.READY
             )
             if outdated and not change.interrupted:
                 change.interrupted = True
@@ -706,7 +734,9 @@ class Supervisor:
             return []
         if work and (work.grant != desired or work.releasing):
             return self._release(now, work)
-        if self._revoked is not None:  # The branch above has stopped all work under it.
+        if now < self._return_by_ms and self.phase != Phase.READY and not self._leaving:
+            return [] if self._attempt else self._start()
+        if self._revoked is not None:  # `_release` has stopped all work under it.
             self._revoked = None
             return [Stopped()]
         if desired is not None and work is None:
@@ -729,6 +759,9 @@ class Supervisor:
         keeps_running = self.rules.always and demoted_in_place and not self.stop_with_grant
         if self.phase != Phase.DOWN and not keeps_running:
             return self._stop("it is no longer primary")
+        if self._attempt and self._attempt.unknown_promotion:
+            self._attempt.returns_at_once = bool(self.problem)
+            return self._stop("the outcome of on_promote is unknown, and it may still take effect")
         if work.addresses != Addresses.ABSENT:
             return _update_addresses(work, Addresses.REMOVING) if work.wants_addresses else []
         self._work = None
@@ -755,12 +788,7 @@ class Supervisor:
         if now < max(self._restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []
         if attempt is None and (self.rules.always or work):
-            self._attempt = Attempt(self.active_grant)
-            for name, rule in self.rules.checks.items():
-                if not rule.host:
-                    logged = self._checks[name].logged if self._failed_starts.count else set()
-                    self._checks[name] = CheckState(logged=logged)
-            return [Start(self.active_grant)]
+            return self._start()
         if self.problem and self._recovered(now):
             self.problem, self._backoff_until_ms = "", now
             if self.is_steady(now):
@@ -771,6 +799,14 @@ class Supervisor:
         if self._doubts_checks() and not self.is_steady(now):
             return []
         return self._make_primary(work) if work else self._make_standby(attempt)
+
+    def _start(self) -> list[Action]:
+        self._attempt = Attempt(self.active_grant)
+        for name, rule in self.rules.checks.items():
+            if not rule.host:
+                logged = self._checks[name].logged if self._failed_starts.count else set()
+                self._checks[name] = CheckState(logged=logged)
+        return [Start(self.active_grant)]
 
     def _make_primary(self, work: Work) -> list[Action]:
         if work.stage == Stage.PENDING:

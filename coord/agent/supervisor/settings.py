@@ -32,6 +32,9 @@ class Rules:
     role_specific_start: bool = False
     """Preparing a start differs between primary and standby, and may take long. A role change
     cancels the preparation, and a former primary is restarted as a standby."""
+    awaits_standby: bool = False
+    """Interrupting a change to standby would not end it, and it could undo a promotion afterwards.
+    So a promotion waits for it."""
     has_data: bool = False
     """The program may be recovering data that no other member has, so a late start does not offer
     its slot to them."""

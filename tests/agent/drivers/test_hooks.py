@@ -1,6 +1,5 @@
 """The hook driver: commands and URLs."""
 
-import asyncio
 import json
 from typing import Any
 from unittest.mock import AsyncMock
@@ -10,7 +9,7 @@ from aiohttp import test_utils, web
 from click.testing import CliRunner
 
 from coord.agent.cli import agent
-from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.base import Refused, RoleContext
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import Hooks, Program
@@ -50,29 +49,24 @@ async def test_a_url_hook_receives_json_and_fails_on_an_error_status(
     assert driver.role_changes == {RoleChange.PROMOTE}
 
 
-async def test_a_demotion_counts_only_if_the_program_has_answered_its_promotion():
-    arrived, proceed = asyncio.Event(), asyncio.Event()
-
+@pytest.mark.parametrize(
+    ("answer", "known"),
+    [(500, True), (503, True), ("no listener", True), (502, False), (504, False), ("none", False)],
+)
+async def test_a_failure_is_a_refusal_only_if_the_program_cannot_act_later(answer, known):
     async def hook(request):
-        if request.path == "/promote":
-            arrived.set()
-            await proceed.wait()
-        return web.Response()
+        if answer == "none":
+            request.transport.close()
+            return web.Response()
+        return web.Response(status=answer)
 
     async with test_utils.RawTestServer(hook) as server:
-        promote, demote = ((str(server.make_url(path)),) for path in ("/promote", "/demote"))
-        driver = HookDriver(Program(), Hooks(on_promote=promote, on_demote=demote), None)
-        promotion = asyncio.create_task(driver.change_role(RoleChange.PROMOTE, CONTEXT))
-        await arrived.wait()
-        promotion.cancel()
-        await asyncio.wait([promotion])
-        proceed.set()
-        with pytest.raises(Unavailable, match="may still act on it"):
-            await driver.change_role(RoleChange.DEMOTE, CONTEXT)
-
-        await driver.prepare(CONTEXT)  # The supervisor has stopped that process.
-        for change in (RoleChange.DEMOTE, RoleChange.PROMOTE, RoleChange.DEMOTE):
-            await driver.change_role(change, CONTEXT)
+        driver = HookDriver(Program(), Hooks(on_promote=(str(server.make_url("/")),)), None)
+        if answer == "no listener":
+            await server.close()
+        with pytest.raises(Unavailable) as failure:
+            await driver.change_role(RoleChange.PROMOTE, CONTEXT)
+    assert isinstance(failure.value, Refused) == known
 
 
 def test_a_url_hook_cannot_be_the_cleanup_command() -> None:

@@ -33,6 +33,7 @@ REQUIRED = {
 }
 OPTIONAL = {
     "agent": 4711,
+    "unknown_promotion": True,
     "settings": {"session": "ab12", "values": {"member.priority": "0"}},
     "failsafe": {"primary": None, "promotable": ["b"]},
     "replication": int(ReplicationState.STARTING),

@@ -21,7 +21,7 @@ from coord.agent.supervisor.actions import (
     WriteLog,
 )
 from coord.agent.supervisor.failed_starts import ExitCause
-from coord.agent.supervisor.machine import Supervisor
+from coord.agent.supervisor.machine import RETURN_MS, Supervisor
 from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
 from coord.agent.supervisor.state import Phase, SupervisorHandoff
 
@@ -268,6 +268,25 @@ def test_a_failed_promotion_causes_a_step_down() -> None:
     harness.do("promoted", FIRST)
     assert harness.do("role_change_finished", False, "timed out after 10000 ms") == [StepDown(0)]
     assert harness.supervisor.problem == "on_promote failed: timed out after 10000 ms"
+
+
+@pytest.mark.parametrize("then", ["ready", "slow", "exits"])
+def test_a_failed_promotion_is_released_after_the_exit_and_a_brief_wait_for_the_restart(then):
+    harness = Harness(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
+    harness.do("started")
+    harness.renew()
+    harness.do("promoted", FIRST)
+    harness.do("role_change_finished", False, "exit code 28", unknown=True)
+    assert harness.do("demoted", FIRST) == [ChangeRole(RoleChange.DEMOTE, FIRST)]
+    assert [type(action) for action in harness.do("role_change_finished", True)] == [Stop]
+    assert harness.kill_at_ms is not None
+    assert harness.exit() == [Start(None)]
+    if then == "slow":
+        assert harness.wait(RETURN_MS - 1) == []
+        assert harness.supervisor.wake_at(harness.now) == harness.now + 1
+        assert harness.wait(1) == [Stopped()]
+    else:
+        assert (harness.do("started") if then == "ready" else harness.exit()) == [Stopped()]
 
 
 def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
@@ -647,13 +666,17 @@ def test_no_event_order_allows_work_past_the_kill_deadline_or_after_the_slot_mov
                     harness.do("role_change_finished", rng.random() < 0.8)
                 elif harness.stopping:
                     harness.exit()
+                else:
+                    harness.do("started")
             assert supervisor.active_grant != granted
+            assert not supervisor.unknown_promotion
             assert not harness.alive or always
             granted = None
         elif event == 5 and harness.alive:
             harness.exit()
         elif event == 6 and supervisor.change is not None:
-            harness.do("role_change_finished", rng.random() < 0.8)
+            outcome = rng.random()
+            harness.do("role_change_finished", outcome < 0.8, unknown=outcome > 0.9)
         elif harness.alive and supervisor.phase == Phase.STARTING:
             harness.do("started")
         else:

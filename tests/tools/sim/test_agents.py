@@ -96,3 +96,32 @@ def test_a_late_acknowledgement_does_not_restart_the_program_under_a_lost_term(s
     member.thaw()
     wait(sim, 5000)
     assert primary(sim).primary_terms()[0] > term
+
+
+@pytest.mark.parametrize("sim", SETUPS[-1:], indirect=True, ids=["always-hooks"])
+@pytest.mark.parametrize("event", ["timeout", "switchover", "reloads", "partition"])
+def test_a_promotion_that_outlasts_its_hook_makes_no_second_primary(sim, event):
+    def move_to(target):
+        leader = sim.ready_leader
+        view = leader.replica.leader.view(leader.replica.state)
+        leader.submit(switchover(view, "a", 0, target.name, request_id=sim.request_id("switch")))
+
+    old = primary(sim)
+    new = next(m for m in sim.members if m is not old)
+    new.programs.next_promotion_hangs = True
+    move_to(new)
+    for _ in range(200):
+        if new.programs.next_promotion_hangs:
+            wait(sim, 10)
+    assert not new.programs.next_promotion_hangs
+    if event == "reloads":
+        for _ in range(2):
+            new.reload()
+            wait(sim, 300)
+    if event == "partition":
+        for node in sim.nodes:
+            sim.network.block(new.host, node.name)
+    elif event != "timeout":
+        move_to(old)
+    wait(sim, 15_000)
+    assert primary(sim) is not new

@@ -10,14 +10,19 @@ PROGRAM, PROMOTE, DEMOTE = "program", "promote", "demote"
 KILL_MAX_S = 0.01
 """From SIGKILL to the end of a process."""
 HOOK_MAX_S = 0.1
+LATE_PROMOTION_S = 2
+"""How much longer a program works on a promotion whose hook was killed."""
 
 
 class Programs:
     """The program is unaware of leases. It acts as primary from its start in that role, or from a
-    promote hook, until a demote hook completes or its last process exits."""
+    promote hook, until a demote hook completes or its last process exits. A promote hook only sends
+    a request, so killing it does not end the promotion."""
 
     def __init__(self, member: SimMember, on_role_change: Callable[[], None]) -> None:
         self.ignores_sigterm = False
+        self.next_promotion_hangs = False
+        """The next promote hook gets no answer, and runs until it is killed."""
         self.changes = 0
         """How often the program was started, promoted or demoted."""
         self.children: dict[int, SimLoop] = {}
@@ -53,6 +58,11 @@ class Programs:
             delay_s = HOOK_MAX_S * member.time_scale * member.rng.fraction() ** 3
             if name == DEMOTE:
                 delay_s += member.stop_ms / 1000
+            else:
+                self._promote_late_if_killed(process, terms)
+                if self.next_promotion_hangs:
+                    self.next_promotion_hangs = False
+                    return process.pid
             process.call_later(delay_s, self._complete_hook, process, terms)
         return process.pid
 
@@ -92,6 +102,16 @@ class Programs:
 
         process.on_exit.append(on_exit)
         return process
+
+    def _promote_late_if_killed(self, hook: SimLoop, terms: dict[int, int]) -> None:
+        receiver = next(iter(self._terms), 0)
+
+        def on_exit() -> None:
+            if hook.pid in self._killed and (program := self.children.get(receiver)):
+                delay_s = LATE_PROMOTION_S * self._member.time_scale
+                program.call_later(delay_s, self._set_terms, terms)
+
+        hook.on_exit.insert(0, on_exit)  # While `_killed` still has it.
 
     def _complete_hook(self, hook: SimLoop, terms: dict[int, int]) -> None:
         if hook.pid not in self._killed:
