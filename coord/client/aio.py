@@ -11,6 +11,8 @@ from typing import Self
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.callbacks.calls import check_callback
+from coord.client.callbacks.node_waits import POLL_S, until_overdue
+from coord.client.callbacks.scope import current_scopes
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
 from coord.client.failsafe.addresses import Addresses
@@ -185,6 +187,7 @@ class Member(MemberAliases):
         """An error ended the `with` block, so a successor should not wait for routers."""
         self.pool_factory = self._create_pool
         """Creates the member's connections. `SharedConnection` replaces it."""
+        self._incarnation_prefix = ""
         self._open_request = member_pb2.Open(
             group=group,
             member=member,
@@ -415,7 +418,8 @@ class Member(MemberAliases):
                 self._loop.claim()
                 fork.note_open(self)
                 try:
-                    await self._join()
+                    async with until_overdue("a session"):
+                        await self._join()
                 except BaseException:
                     await self._undo_start()
                     raise
@@ -434,6 +438,10 @@ class Member(MemberAliases):
             await sleep(0)
             await sleep(0)
         elif not closing.done():
+            while current_scopes.get() and not closing.done():
+                if self._is_wait_overdue():
+                    return
+                await asyncio.wait({closing}, timeout=POLL_S)
             await asyncio.shield(closing)
 
     async def __aenter__(self) -> Self:
@@ -451,7 +459,7 @@ class Member(MemberAliases):
 
     async def _join(self) -> None:
         # A description of the process, unrelated to a node's or a failsafe incarnation.
-        self._open_request.incarnation = self._describe_process()
+        self._open_request.incarnation = self._incarnation_prefix + self._describe_process()
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
@@ -491,14 +499,23 @@ class Member(MemberAliases):
         """Delays a cancellation until it is done: the caller has no member that it would close, and
         may end the event loop next."""
         cancelled = None
-        while not (closing := self._begin_closing()).done():
+        while not (closing := self._begin_closing()).done() and not self._is_wait_overdue():
             try:
-                await asyncio.wait({closing})
+                await asyncio.wait({closing}, timeout=POLL_S if current_scopes.get() else None)
             except asyncio.CancelledError as error:
                 cancelled = error
-        self._release_loop()
+        if closing.done():
+            self._release_loop()
         if cancelled is not None:
             raise cancelled
+
+    def _is_wait_overdue(self) -> bool:
+        """Whether closing waits only for the nodes, and the work or lock around the caller has to
+        end now. For any thread."""
+        runner = self._runner
+        if runner is None or not any(scope.is_overdue() for scope in current_scopes.get()):
+            return False
+        return runner.has_stopped
 
     def _begin_closing(self) -> asyncio.Task[None]:
         if self._closing is None or self._closing.cancelled():

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
+from coord.client.callbacks.node_waits import until_overdue
 from coord.client.member.slots import check_slot_number
 from coord.client.records import (
     Change,
@@ -243,6 +244,10 @@ class Client:
             self._pool.release(channel)
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
+        async with until_overdue("the nodes"):
+            return await self._try_nodes(method, request, kind)
+
+    async def _try_nodes(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
         pool, timeout_ms = self._pool, scaled(self._timeout_ms)
         deadline_ms = self._clock.member_ms() + timeout_ms

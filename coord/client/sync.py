@@ -9,6 +9,7 @@ import contextvars
 import threading
 from _queue import SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from concurrent import futures
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -23,6 +24,7 @@ from coord.client.callbacks.blocking_calls import (
 )
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.libraries import package_of
+from coord.client.callbacks.node_waits import POLL_S, until_overdue
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
@@ -169,6 +171,9 @@ class Member(SyncMemberAliases):
         if current_call() is not None:
             self._calls.run(self._member.close())
         elif threading.get_ident() not in self._work_threads:
+            while not futures.wait([closed], POLL_S).done:
+                if self._member._is_wait_overdue():
+                    return
             closed.result()
 
     def run_while_primary(
@@ -269,7 +274,7 @@ class Member(SyncMemberAliases):
         timeout_s = None if timeout_ms is None else timeout_ms / 1000
 
         async def wait() -> Grant:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(timeout_s), until_overdue(f"a slot of '{self.group}'"):
                 return await self._member.until_primary(slot)
 
         return self._started().run(wait())
@@ -375,7 +380,7 @@ class Client:
         reading = asyncio.Lock()
 
         async def next_change() -> Change | None:
-            async with reading:
+            async with reading, until_overdue("a change"):
                 return await anext(changes, None)
 
         async def end() -> None:

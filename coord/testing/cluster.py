@@ -15,6 +15,7 @@ from typing import Any, Self, TypeVar
 import grpc
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.client.locks.connections import connections
 from coord.config import parse
 from coord.daemon.local import CALL_S, POLL_S, START_S, LocalCluster
 from coord.errors import InvalidArgument, Unavailable
@@ -111,6 +112,8 @@ class Cluster:
             stack.callback(lambda: self._thread.submit(self._runner.close).result())
             local = _Nodes(Path(folder).absolute(), nodes=self._size, settings=self._settings)
             stack.callback(lambda: self._run(local.close()))
+            connections.forget_clusters(local.endpoints)
+            stack.callback(connections.forget_clusters, local.endpoints)
             config = parse(local.config.read_text(), local.config)
             self._run(local.__aenter__())
             self._run(local.wait_for_groups([name for name, _ in config.groups]))

@@ -233,7 +233,7 @@ class Waiting(_message.Message):
     def __init__(self) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout", "prepare_timeout", "slot_count", "request_timeout", "timeout_factor", "restart")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout", "paused", "drain_timeout", "serve_timeout", "prepare_timeout", "slot_count", "request_timeout", "timeout_factor", "previous_term", "restart")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
@@ -248,6 +248,7 @@ class Roles(_message.Message):
     SLOT_COUNT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_TERM_FIELD_NUMBER: _ClassVar[int]
     RESTART_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
@@ -263,8 +264,9 @@ class Roles(_message.Message):
     slot_count: int
     request_timeout: _duration_pb2.Duration
     timeout_factor: float
+    previous_term: int
     restart: RestartNotice
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepare_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., slot_count: _Optional[int] = ..., request_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., timeout_factor: _Optional[float] = ..., restart: _Optional[_Union[RestartNotice, _Mapping]] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., drain_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., serve_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepare_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., slot_count: _Optional[int] = ..., request_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., timeout_factor: _Optional[float] = ..., previous_term: _Optional[int] = ..., restart: _Optional[_Union[RestartNotice, _Mapping]] = ...) -> None: ...
 
 class RestartNotice(_message.Message):
     __slots__ = ("step", "member", "withdrawn", "due", "moving")

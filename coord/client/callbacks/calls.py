@@ -41,6 +41,7 @@ class Call(Scope):
     def __init__(self, name: str, package: str = "", is_work: bool = False) -> None:
         super().__init__(asyncio.get_running_loop(), package, is_work)
         self.name = name
+        self.watches_commands = not is_work  # The work may await a server of on_promote.
         self.done = False
         self.failure = ""
         """The exception that ended the call, unless it was the requested cancellation."""

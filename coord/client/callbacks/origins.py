@@ -19,7 +19,7 @@ PROCESSES = f"""{TASKS} subprocess.Popen subprocess.Popen.__init__ subprocess.ru
     multiprocessing.Process.start asyncio.create_subprocess_exec asyncio.create_subprocess_shell"""
 INTERMEDIARY = re.compile(
     r"asyncio\.(base_\w+|subprocess|task\w+|threads|unix_events)|(subprocess|threading)$|wrapt\."
-    r"|unittest\.mock|coord\.client\.callbacks\.(origins|tracking|blocking_calls)"
+    r"|unittest\.mock|coord\.client\.callbacks\.(commands|origins|tracking|blocking_calls)"
 )
 """Modules that start something on behalf of their caller."""
 _passes_on = lru_cache(1024)(INTERMEDIARY.match)

@@ -77,6 +77,8 @@ class OverdueCheck:
         self._probe = LoopProbe.of(self._loop)
 
     def started(self, activity: Activity) -> None:
+        if activity in self._cancelled:
+            activity.calls[-1].overdue = True
         if self._enabled and not activity.demoted:
             self._working[activity] = None
             watchdog.watch(self)
@@ -91,6 +93,8 @@ class OverdueCheck:
     def stopped(self, activity: Activity) -> None:
         self._stopping.pop(activity, None)
         self._cancelled.discard(activity)
+        for call in activity.calls:
+            call.overdue = False
         self._overdue_ms = 0  # Others may only have been waiting for the thread that they share.
         if not self._working and not self._stopping:
             self._exposed_ms = 0
@@ -191,6 +195,7 @@ class OverdueCheck:
             for call in activity.calls:
                 call.cancel(again=True)
         for call in activity.calls:
+            call.overdue = not call.done or bool(call.running())
             call.stop(again=True)
 
     def _call_in_loop(self, function: Callable[..., object], *args: object) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from asyncio.subprocess import Process as Command
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -9,7 +10,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
-from coord.client.callbacks.processes import Process, descendants
+from coord.client.callbacks.processes import Process, descendants, find
 from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client.callbacks")
@@ -47,18 +48,33 @@ class Scope:
     """`tracking.py` adds to it while it has a `package`: the application's. For any thread.
 
     For work, every item counts as running until it ends. on_promote may start things that outlive
-    the term, and on_demote decides which to stop. There, only jobs and cancelled tasks count.
+    the term, and on_demote decides which to stop. There, only jobs and cancelled tasks count,
+    and a command that it was awaiting when it was cancelled.
     """
+
+    watches_commands, watches_pipes = True, False
+    """For which waits `commands.py` calls `awaiting`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None, package: str, is_work: bool) -> None:
         self.loop, self.package, self.is_work = loop, package, is_work
         self.cancel_requested = self.stopping = False
+        self.overdue = False
+        """Its time to stop is over, so the process is about to end."""
+        self.demotion: Scope | None = None
+        """For a lock's block that must end: the call that stands for it in the lock's member."""
+        self.may_interrupt = True
+        """False for on_demote: after an error it would count as having stopped the work."""
+        self.released = False
+        """For a lock's block: nothing waits for it any more."""
         self.threads: dict[int, object] = {}
         """The other threads that run code for it now, each with its Thread or its job's Future."""
         self.notices: dict[str, str] = {}
         """What `stop` has logged, by origin."""
         self._items: dict[object, Item] = {}
         self._prune_above = PRUNE_ABOVE
+
+    def is_overdue(self) -> bool:
+        return (self.demotion or self).overdue
 
     def add(self, item: Item) -> None:
         item.parent = (parent := self.current()) and parent.started
@@ -70,6 +86,22 @@ class Scope:
 
     def add_process(self, process: Process, origin: str) -> None:
         self.add(Item(process, f"process {process.pid}", origin, lambda: not process.is_running()))
+
+    @contextmanager
+    def awaiting(self, command: Command) -> Iterator[None]:
+        try:
+            yield
+        except asyncio.CancelledError:
+            if self.cancel_requested:
+                self._add_command(command)
+            raise
+
+    def _add_command(self, command: Command) -> None:
+        """With its descendants, because the application may go on to kill only a shell."""
+        if command.returncode is None and (found := find(command.pid)):
+            for process in (found, *descendants([found.pid])):
+                if process not in self._items:
+                    self.add_process(process, f"an await in {self.package}")
 
     def current(self) -> Item | None:
         """The item that is running this code."""

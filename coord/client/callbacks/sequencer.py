@@ -162,6 +162,7 @@ class Callbacks:
     def _step(self, activity: Activity, name: str, callback: Callback, package: str = "") -> Call:
         grant = activity.grant
         call = Call(f"{name} for {grant}", package if self.track else "", name == "the work")
+        call.may_interrupt = not activity.on_demote_called
         if call.package:
             tracking.install(call.loop)
         activity.calls += (call,)

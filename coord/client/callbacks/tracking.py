@@ -18,7 +18,7 @@ from multiprocessing.process import BaseProcess
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from coord.client.callbacks import libraries, origins, processes
+from coord.client.callbacks import commands, libraries, origins, processes
 from coord.client.callbacks.scope import Item, Scope, current_scopes, log, running_in
 
 warn_once = lru_cache(1024)(log.warning)
@@ -53,6 +53,7 @@ def install(loop: asyncio.AbstractEventLoop | None) -> None:
 
 
 def install_for_jobs() -> None:
+    commands.install()
     thread_job, process_job = (getattr(pool, "_WorkItem", None) for pool in (thread, process))
     _track("jobs in threads", [thread_job], "__init__", _submit)
     _track("the children of jobs", [thread_job], "run", _run)

@@ -48,11 +48,12 @@ def lock(
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
     LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
     `release_timeout`. A block that does not end then ends the process, as a member's work does.
-    After an outage, it may run on if the SDK can take the lock again in time.
+    After an outage, it may run on if the nodes show in time that nobody else has held the lock.
 
-    The lock is released when the block ends, except that it waits for a job in a thread that the
-    block was awaiting when it was cancelled. With `track_work=True` it waits for all jobs, tasks,
-    threads and processes that the block has started, and with `track_work=False` for nothing.
+    The lock is released when the block ends, except that it waits for a job in a thread or an
+    asyncio subprocess that the block was awaiting when it was cancelled. With `track_work=True` it
+    waits for all jobs, tasks, threads and processes that the block has started, and with
+    `track_work=False` for nothing.
 
     The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
     `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. Their defaults are read from the
@@ -133,7 +134,7 @@ class AsyncLock(Lock[asyncio.Event]):
         except BaseException as error:
             self._abandon(use)
             if not isinstance(error, GeneratorExit):
-                await asyncio.wrap_future(use.finished)
+                await _until_finished(use, error)
             raise
         self._interrupters[use] = interrupter
         interrupter.begin(use.scope)
@@ -149,10 +150,20 @@ class AsyncLock(Lock[asyncio.Event]):
         interrupted = self._interrupters.pop(use).end()
         if use.inherited or asyncio._get_running_loop() is None:  # The coroutine was discarded.
             return
-        await asyncio.wrap_future(use.finished)
+        await _until_finished(use, error)
         if interrupted and isinstance(error, asyncio.CancelledError):
             group, why = use.request.group, use.why_lost or use.why_stop
             raise LockLost(
                 f"the lock '{group}' was lost, and its block was cancelled: {why}", group=group
             ) from error
         report_loss(use, error)
+
+
+async def _until_finished(use: LockUse, error: BaseException | None) -> None:
+    if isinstance(error, asyncio.CancelledError):
+        use.hurry()
+    try:
+        await asyncio.wrap_future(use.finished)
+    except asyncio.CancelledError:
+        use.hurry()
+        raise

@@ -13,7 +13,6 @@ from math import ceil, inf
 from typing import Any, Generic, NamedTuple, TypedDict, TypeVar
 
 from coord.client.callbacks import libraries, origins, tracking
-from coord.client.callbacks.calls import Call
 from coord.client.callbacks.scope import Scope, current_scopes
 from coord.client.locks.connections import Target
 from coord.client.locks.jobs import AwaitedJobs
@@ -223,14 +222,10 @@ class Lock(Generic[Event]):
         _enclosing.set((*(one for one in _enclosing.get() if not one[0].ended), (use, caller)))
         self._entered[use] = caller, grant
         use.scope = self._new_scope(is_async=isinstance(stop, asyncio.Event))
-        if use.scope is not None:
-            outer: list[Scope] = [
-                one for one in current_scopes.get() if one.package or isinstance(one, Call)
-            ]
-            current_scopes.set((*outer, use.scope))  # Without the locks that have been released.
+        current_scopes.set((*(one for one in current_scopes.get() if not one.released), use.scope))
         return grant
 
-    def _new_scope(self, *, is_async: bool) -> Scope | None:
+    def _new_scope(self, *, is_async: bool) -> Scope:
         if self._track:
             loop = asyncio.get_running_loop() if is_async else None
             tracking.install(loop)
@@ -238,7 +233,7 @@ class Lock(Generic[Event]):
         if self._track is None and is_async:
             tracking.install_for_jobs()
             return AwaitedJobs(libraries.top_level_package(self._module))
-        return None
+        return Scope(None, "", is_work=False)
 
     def _leave(self, error: BaseException | None = None) -> LockUse:
         """Begins the release of the caller's innermost use."""

@@ -4,15 +4,18 @@ import asyncio
 import contextvars
 import os
 from asyncio.tasks import create_task
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from concurrent import futures
 from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import Any
+
+from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.aio import Member
+from coord.client.records import Grant
 from coord.client.runtime import fork
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.shared_connection import SharedConnection
@@ -20,12 +23,15 @@ from coord.client.transport.binding import ClusterBinding
 from coord.client.transport.channel import Tls, Token
 from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
+from coord.core import receipts
 from coord.errors import CoordError, LockTimeout, NotFound
 
 IDLE_S = 60.0
 """An unused connection is closed after this time."""
 IDLE_MAX = 8
 """The most unused connections. A program may pass a new function as `token` for each use."""
+CLUSTERS_MAX = 1_000
+"""For this many sets of endpoints, the process remembers which cluster it has met there."""
 READ_TIMEOUT_S = 1.0
 FORK_TIMEOUT_S = 2.0
 """How long a fork waits for the unused connections to close."""
@@ -59,6 +65,8 @@ class KeptConnection(SharedConnection):
         )
         self.target = target
         self.cluster: ClusterBinding = self._options["discover"].cluster
+        self.remembered = self.cluster
+        """What the process knows of the cluster at these endpoints. It outlives the connection."""
         self.users = 0
         self.reusable = True
         self.idle_timer: asyncio.TimerHandle | None = None
@@ -72,14 +80,26 @@ class KeptConnection(SharedConnection):
 
     async def holders(self, group: str) -> dict[int, str]:
         """Asks one node who holds the group's slots now. Raises CoordError."""
+        response = await self._read("ListMembers", discovery_pb2.ListMembersRequest(group=group))
+        return {slot: member.id for member in response.members for slot in member.slots}
+
+    async def check_unused(self, grant: Grant) -> int:
+        """See `Holding.check_unused`."""
+        request = discovery_pb2.GetPrimaryRequest(group=grant.group, slot=grant.slot)
+        response = await self._read("GetPrimary", request)
+        slot, receipt = response.slot, response.header.receipt
+        if slot.term != grant.term or slot.owner or slot.vacant_because == "restored":
+            return 0
+        # A receipt's content begins with the cluster's highest term.
+        return max(grant.term, int.from_bytes(receipt[receipts.SITE_ID_BYTES :][:8]))
+
+    async def _read(self, method: str, request: Message) -> Any:
         pool = self._pool
         assert pool is not None
         endpoint, _ = pool.endpoints.pick(pool.clock.member_ms())
-        request = discovery_pb2.ListMembersRequest(group=group)
-        response = await call_past_refusals(
-            pool, endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
+        return await call_past_refusals(
+            pool, endpoint, DiscoveryServiceStub, method, request, READ_TIMEOUT_S
         )
-        return {slot: member.id for member in response.members for slot in member.slots}
 
     async def close(self) -> None:
         streams, self._streams = [one.stream for one in self._streams.values()], {}
@@ -96,8 +116,8 @@ class Connections:
     def __init__(self) -> None:
         self._open: list[KeptConnection] = []
         """The one that was used last is at the end."""
-        self._receipts: deque[tuple[tuple[str, ...], bytes]] = deque(maxlen=IDLE_MAX)
-        """Those of the last connections that were closed, with their endpoints."""
+        self._clusters: dict[tuple[frozenset[str], str], ClusterBinding] = {}
+        """By endpoints and named cluster. The one that was needed last is at the end."""
         self._closing: set[asyncio.Task[None]] = set()
         self._releasing: set[asyncio.Task[None]] = set()
 
@@ -113,7 +133,7 @@ class Connections:
         )
         if connection is None:
             connection = KeptConnection(target)
-            connection.cluster.receipt = dict(self._receipts).get(target.endpoints, b"")
+            self._recall_cluster(connection)
             fork.note_open(connection)
             self._open.append(connection)
         if connection.idle_timer is not None:
@@ -122,13 +142,33 @@ class Connections:
         try:
             yield connection
         except CoordError as error:
-            # The next use starts as a new process would, with new credentials and any cluster.
+            # The next use connects again, and reads its credentials again.
             connection.reusable &= isinstance(error, LockTimeout | NotFound)
             raise
         finally:
             connection.users -= 1
             if not connection.users:
                 self._keep(connection)
+
+    def forget_clusters(self, endpoints: Collection[str] | None = None) -> None:
+        """For tests, whose clusters reuse ports. By default it forgets all. For any thread."""
+        for key, remembered in self._clusters.copy().items():
+            if endpoints is None or not key[0].isdisjoint(endpoints):
+                self._clusters.pop(key, None)
+                for connection in self._open.copy():
+                    connection.reusable &= connection.remembered is not remembered
+
+    def _recall_cluster(self, new: KeptConnection) -> None:
+        key = frozenset(new.target.endpoints), new.target.cluster
+        new.remembered = self._clusters[key] = self._clusters.pop(key, ClusterBinding(()))
+        if len(self._clusters) > CLUSTERS_MAX:
+            del self._clusters[next(iter(self._clusters))]
+        for other in self._open:
+            if other.remembered is new.remembered:
+                _copy_cluster(other.cluster, new.remembered)
+        must_ask = new.cluster.must_ask
+        _copy_cluster(new.remembered, new.cluster)
+        new.cluster.must_ask = must_ask  # The survey also finds the nodes that hang.
 
     def _keep(self, connection: KeptConnection) -> None:
         if not connection.reusable:
@@ -149,7 +189,7 @@ class Connections:
             connection.idle_timer.cancel()
         task = create_task(connection.close())
         self._closing.add(task)
-        self._receipts.append((connection.target.endpoints, connection.cluster.receipt))
+        _copy_cluster(connection.cluster, connection.remembered)
         self._open.remove(connection)
         task.add_done_callback(lambda _: fork.note_closed(connection))
         task.add_done_callback(self._closing.discard)
@@ -173,6 +213,11 @@ class Connections:
             submit = asyncio.run_coroutine_threadsafe
             closed = contextvars.Context().run(submit, self._close_idle(), loop)
             futures.wait([closed], FORK_TIMEOUT_S)
+
+
+def _copy_cluster(source: ClusterBinding, to: ClusterBinding) -> None:
+    if snapshot := source.snapshot():
+        to.restore(snapshot)
 
 
 connections = Connections()

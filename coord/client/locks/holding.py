@@ -4,6 +4,9 @@ To a member, the block is an `on_demote` that has not returned. So the slot is n
 the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`). If the
 session survives an outage, `tracker.py` postpones those. Otherwise a new member asks for the slot,
 and the old one's `on_demote` returns when the new one has it. So some member's rules always apply.
+
+The new member takes over only if nobody else can have worked under the slot in between: either the
+node says so (`Roles.previous_term`), or every term since is accounted for, as older nodes can show.
 """
 
 import asyncio
@@ -17,6 +20,7 @@ from coord.client.aio import Member
 from coord.client.locks.opening import request_lock
 from coord.client.locks.tracker import LockTracker
 from coord.client.records import Grant
+from coord.core.ids import TERM_COUNTER_BITS
 from coord.errors import CoordError
 from coord.system.logqueue import sdk_logger
 
@@ -26,6 +30,8 @@ RETRY_S = 0.5
 """The mean time between two attempts, and between two checks during a minimum hold."""
 GRANT_MS = 1_000
 """How long a member that does not wait is given for its grant. Older nodes do not refuse it."""
+RETAKING = "retaking: "
+"""See `Roles.previous_term`."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -39,13 +45,17 @@ class Holding:
     min_hold_ms: int
     new_member: Callable[[], Member]
     """With an ID and a `LockTracker` of its own."""
-    is_vacant: Callable[[int], Awaitable[bool]]
-    """Asks the nodes about a slot. Raises CoordError."""
+    check_unused: Callable[[Grant], Awaitable[int]]
+    """Asks the nodes whether the slot has been vacant since that grant expired. Returns 0 if not,
+    or else a term, as late as possible, that the cluster had reached then. Raises CoordError."""
     on_demote: Callable[[Grant], object]
 
     def __post_init__(self) -> None:
         self._clock = self.member._clock
         self._min_hold_ends_ms = self._clock.member_ms() + self.min_hold_ms
+        self._first_term = self.grant.term
+        self._unused_term = 0
+        """No term up to this one has given the slot to another holder since the block began."""
         self._others: list[Member] = []
         """All but `member` that have to be closed: at most one for each slot up to the block's."""
         self._retaking: asyncio.Task[None] | None = None
@@ -68,6 +78,7 @@ class Holding:
 
     def _adopt(self, member: Member, grant: Grant) -> None:
         self.member, self.grant, self._runner = member, grant, member._require_runner()
+        self._unused_term = grant.term
         assert isinstance(self._runner.tracker, LockTracker)
         self.tracker: LockTracker = self._runner.tracker
         self._relieved = asyncio.Event()
@@ -101,17 +112,44 @@ class Holding:
         """Another slot would not do, because the block may work on what its own stands for. The
         nodes grant the lowest free one, so further members occupy those below for a moment."""
         slot = self.grant.slot
+        await self._is_unused()
         for attempt in range(slot + 1):
             member = self.new_member()
             self._others.append(member)
             request_lock(member, wait=not attempt, create=self.create, min_hold_ms=0)
+            member._incarnation_prefix = RETAKING
             await member.start()
             await _until_granted(member, GRANT_MS if attempt else None)
             terms = member.terms()
+            if self._unused_term + 1 in terms.values():
+                self._unused_term += 1
             if slot in terms and self.tracker.may_keep_slot:
-                self._replace(member, Grant(self.grant.group, slot, terms[slot]))
+                if self._follows_directly(member, terms[slot]):
+                    self._replace(member, Grant(self.grant.group, slot, terms[slot]))
+                else:
+                    log.error(
+                        "another holder may have had the lock '%s' since its lease ended, so its "
+                        "block must end within the release timeout",
+                        self.grant.group,
+                    )
+                    await self._relieved.wait()  # The new member keeps further holders out.
             if min(terms, default=slot) >= slot:
                 return
+
+    def _follows_directly(self, member: Member, term: int) -> bool:
+        if term >> TERM_COUNTER_BITS != self.grant.term >> TERM_COUNTER_BITS:
+            return False  # A restore or rollback has lost a part of the history.
+        previous = member._require_runner().previous_terms.get(term, 0)
+        is_shown = term == self._unused_term or self._first_term <= previous <= self.grant.term
+        return is_shown and term > self.grant.term
+
+    async def _is_unused(self) -> bool:
+        try:
+            term = await self.check_unused(self.grant)
+        except CoordError:
+            return False
+        self._unused_term = max(self._unused_term, term)
+        return term > 0
 
     def _replace(self, member: Member, grant: Grant) -> None:
         self._others[-1] = self.member
@@ -132,10 +170,9 @@ class Holding:
         operator ends that. The release timeout then ends with the hold."""
         asked_ms = self._clock.member_ms()
         while asked_ms < self._min_hold_ends_ms:
-            with suppress(CoordError):
-                if await self.is_vacant(self.grant.slot):
-                    latest_ms = self._min_hold_ends_ms - tracker.release_timeout_ms
-                    tracker.note_unused(min(asked_ms, latest_ms))
+            if await self._is_unused():
+                latest_ms = self._min_hold_ends_ms - tracker.release_timeout_ms
+                tracker.note_unused(min(asked_ms, latest_ms))
             await sleep(RETRY_S)
             asked_ms = self._clock.member_ms()
 

@@ -13,16 +13,19 @@ from concurrent import futures
 from concurrent.futures import Future
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 
 from coord.client.aio import Member
+from coord.client.callbacks import node_waits
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.processes import Process, kill_trees
-from coord.client.callbacks.scope import POLL_MS, REMEDY, Scope
+from coord.client.callbacks.scope import POLL_MS, REMEDY, Scope, current_scopes
 from coord.client.callbacks.watchdog import watchdog
 from coord.client.locks import deadlocks
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.holding import Holding
+from coord.client.locks.jobs import AwaitedJobs
 from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
 from coord.client.locks.tracker import LockTracker
 from coord.client.member.runner import SessionRunner
@@ -42,7 +45,11 @@ SUSPECT_MS = 5_000
 """A wait that may be a deadlock is logged after this time."""
 LEAVE_MS = 1_000
 """How long leaving a block waits for what it has started. The wait goes on in the background."""
+GRACE_MS = 100
+"""How long a caller that is cancelled or out of time still waits. Healthy nodes need less."""
 
+_unconfirmed: set["LockUse"] = set()
+"""The uses whose caller has gone on before the nodes have had their usual time to confirm."""
 _outlasting: dict["LockUse", Future[None]] = {}
 """The uses whose block has left something running, each with the end of its release."""
 _waiters: set[deadlocks.Waiter] = set()
@@ -86,7 +93,12 @@ class LockUse:
         self.why_lost = ""
         """Why another holder may have begun before the block ended."""
         self.scope: Scope | None = None
-        """Set when the block begins, if the release may have to wait for what that starts."""
+        """Set when the block begins."""
+        self._enclosing = current_scopes.get()
+        self._confirmed: Future[None] = Future()
+        """As `finished`, but never early for the caller's sake."""
+        self._caller_timer: asyncio.TimerHandle | None = None
+        self._deadline_timer: asyncio.TimerHandle | None = None
         self._waiter = deadlocks.Waiter(request.group)
         self._has_waited_long = False
         """The release timeout has passed since the block ended."""
@@ -121,6 +133,12 @@ class LockUse:
             self.ended = True
             self._loop.call_soon_threadsafe(self._end, context=contextvars.Context())
 
+    def hurry(self) -> None:
+        """After `end`: the caller is cancelled, so `finished` follows within GRACE_MS."""
+        if not self.inherited:
+            later = partial(self._loop.call_later, GRACE_MS / 1000, self._dismiss_caller)
+            self._loop.call_soon_threadsafe(later, context=contextvars.Context())
+
     def is_held(self) -> bool:
         member, grant = self._member, self._grant
         if self.ended or member is None or grant is None:
@@ -132,13 +150,17 @@ class LockUse:
         return None if self._task is None else LEAVE_MS
 
     def processes(self) -> list[Process]:
-        return self.scope.processes() if self.scope and self.scope.package else []
+        return self.scope.processes() if self.scope and not self.scope.released else []
 
     def _start(self) -> None:
         _waiters.add(self._waiter)
         self._task = self._loop.create_task(self._run())
         _running.add(self._task)
         self._task.add_done_callback(self._finish)
+        if timeout_ms := self.request.timeout_ms:
+            limit_ms = max(timeout_ms, self.request.open_timeout_ms) + GRACE_MS
+            self._deadline_timer = self._loop.call_later(limit_ms / 1000, self._time_out)
+        self._watch_caller()
 
     def _end(self) -> None:
         if self._task is None:
@@ -146,7 +168,10 @@ class LockUse:
                 self.finished.set_result(None)
         elif not self._leaving.is_set() and self not in _outlasting:
             self._check_loss()
+            self._watch_caller()
             if self.scope is not None and self.scope.running():
+                if self._awaits_commands_at_exit():
+                    watchdog.watch(self)  # At exit, its thread could not start any more.
                 _outlasting[self] = Future()
                 self._await_started(self.scope, self._loop.time())
                 return
@@ -158,8 +183,14 @@ class LockUse:
         _running.discard(task)
         _waiters.discard(self._waiter)
         self._waiter.items.clear()  # Tasks that start each other would all stay in memory.
+        self._enclosing = ()
+        for timer in (self._caller_timer, self._deadline_timer):
+            if timer is not None:
+                timer.cancel()
+        self._stop_awaiting_nodes()
         if self.scope is not None:
             self.scope.package = ""  # Nothing is recorded any more.
+            self.scope.released, self.scope.demotion = True, None
         if released := _outlasting.pop(self, None):
             released.set_result(None)
         self._member = self._holding = self._task = self._on_stop = None
@@ -184,7 +215,51 @@ class LockUse:
             self.request.group,
         )
         connections.cancel_at_fork(self._task)
+        self._stop_awaiting_nodes()
         self._answer(self._failure)
+
+    def _stop_awaiting_nodes(self) -> None:
+        _unconfirmed.discard(self)
+        if not self._confirmed.done():
+            self._confirmed.set_result(None)
+
+    # The limits of the caller's waits.
+
+    def _watch_caller(self) -> None:
+        if self._enclosing and self._caller_timer is None:
+            self._caller_timer = self._loop.call_later(node_waits.POLL_S, self._check_caller)
+
+    def _check_caller(self) -> None:
+        self._caller_timer = None
+        if self.ended and any(scope.is_overdue() for scope in self._enclosing):
+            self._dismiss_caller()
+        elif self._grant is None and node_waits.must_fail(self._enclosing):
+            self._give_up(node_waits.interrupted(f"the lock '{self.request.group}'"))
+        elif not self.finished.done() and (self.ended or self._grant is None):
+            self._watch_caller()
+
+    def _time_out(self) -> None:
+        if self._grant is None and (member := self._member) is not None:
+            owners = member._require_runner().owners.values() if member.lease_left_ms() else None
+            holders = [owner.member for owner in owners or ()]
+            if owners is None or member.member in holders:
+                self._give_up(self._silence_error())
+            else:
+                self._give_up(self._timeout_error(holders[0] if holders else ""))
+
+    def _give_up(self, error: CoordError) -> None:
+        self._dismiss_caller(self._failure or error)
+        self._end()
+
+    def _dismiss_caller(self, error: Exception | None = None) -> None:
+        """The member goes on leaving in the background."""
+        if self._task is not None and not self.finished.done():
+            if self not in _outlasting:
+                _unconfirmed.add(self)
+                connections.cancel_at_fork(self._task)
+            self._answer(error)
+
+    # The member.
 
     async def _run(self) -> None:
         request, own = self.request, self.request.connection
@@ -201,6 +276,10 @@ class LockUse:
                 self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
+            except asyncio.CancelledError:
+                if self._grant is None and self.acquired.done():  # As `borrow` does for errors.
+                    connection.reusable &= isinstance(self.acquired.exception(), LockTimeout)
+                raise
             except Exception as error:
                 self._failure = error
                 raise
@@ -270,11 +349,7 @@ class LockUse:
         for slot, term in terms.items():
             return Grant(request.group, slot, term)
         if member.member in holders or not member.lease_left_ms():
-            raise Unavailable(
-                f"the lock '{request.group}' was not acquired, because the nodes have stopped "
-                f"answering (tried {', '.join(request.target.endpoints)}); are more than half of "
-                f"them running?"
-            )
+            raise self._silence_error()
         raise self._timeout_error(holders[0] if holders else "")
 
     async def _join(self, member: Member) -> None:
@@ -302,6 +377,14 @@ class LockUse:
         if await until(answered, timeout_ms):
             explained = runner.listed_slots and not tracker.notices.paused
             await until(decided, timeout_ms if explained else UNEXPLAINED_MS)
+
+    def _silence_error(self) -> Unavailable:
+        cause = (self._member and self._member.connection().cause) or "no answer"
+        return Unavailable(
+            f"the lock '{self.request.group}' was not acquired, because the nodes do not answer "
+            f"(tried {', '.join(self.request.target.endpoints)}; last: {cause}); are more than "
+            f"half of the nodes running?"
+        )
 
     def _missing_error(self) -> NotFound:
         group = self.request.group
@@ -333,16 +416,13 @@ class LockUse:
     # Holding.
 
     def _hold(self, connection: KeptConnection, member: Member, grant: Grant) -> Holding:
-        async def is_vacant(slot: int) -> bool:
-            return slot not in await connection.holders(member.group)
-
         return Holding(
             member=member,
             grant=grant,
             create=self.request.create,
             min_hold_ms=self.request.min_hold_ms,
             new_member=lambda: self._new_member(connection, LockTracker()),
-            is_vacant=is_vacant,
+            check_unused=connection.check_unused,
             on_demote=self._on_demote,
         )
 
@@ -370,6 +450,8 @@ class LockUse:
             return
         if (call := current_call()) is not None:
             call.name = f"the block that holds the lock '{grant.group}'"
+            if self.scope is not None:
+                self.scope.demotion = call
             if self.ended:
                 call.name = f"the work that was started by {call.name}"
         self._check_loss(grant.why)
@@ -416,8 +498,8 @@ class LockUse:
         if not logged and (waited_ms >= LEAVE_MS or not is_ending):
             log.warning("the release of the lock '%s' waits for %s. %s", group, names, REMEDY)
             logged = True
-        if waited_ms >= LEAVE_MS:
-            self._answer(None)
+        if waited_ms >= (GRACE_MS if self.why_stop and self.processes() else LEAVE_MS):
+            self._answer(None)  # The caller may be what kills those processes.
         poll_ms = POLL_MS if waited_ms < LEAVE_MS or self.why_stop else 10 * POLL_MS
         self._loop.call_later(poll_ms / 1000, self._await_started, scope, since_s, logged)
 
@@ -441,11 +523,18 @@ class LockUse:
             blocked = deadlocks.with_ancestors(self.scope, blocked)
         return all(item.started in blocked for item in running)
 
+    def _awaits_commands_at_exit(self) -> bool:
+        """As Python waits for a job in a thread."""
+        scope = self.scope
+        return isinstance(scope, AwaitedJobs) and not scope.has_pipes and bool(self.processes())
+
     def _end_children(self, released: Future[None], since_s: float) -> None:
         """At exit, in the main thread. Like a member's, they get the release timeout."""
         if self.scope is None or not self.processes():
             return
         self.scope.prepare_stop()
+        while self._awaits_commands_at_exit():
+            futures.wait([released], LEAVE_MS / 1000)
         futures.wait([released], since_s + self._tracker.release_timeout_ms / 1000 - monotonic_s())
         if self.request.end_stuck_callbacks and (killed := kill_trees(self.processes())):
             log.error(
@@ -463,4 +552,5 @@ def _release_at_exit() -> None:
     for use, released in uses.items():
         use._end_children(released, since_s)
         use._loop.call_soon_threadsafe(use._leaving.set)
-    futures.wait(uses.values(), LEAVE_MS / 1000)
+    leaving = [use._confirmed for use in _unconfirmed.copy() if not use.inherited]
+    futures.wait([*uses.values(), *leaving], LEAVE_MS / 1000)

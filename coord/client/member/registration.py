@@ -11,6 +11,7 @@ from coord.client.transport.binding import ClusterBinding
 from coord.core.failsafe import STOPPED_KEPT, fingerprint
 from coord.errors import Conflict
 from coord.interfaces import RandomSource
+from coord.system import SystemRandomSource
 from coord.system.files import write_atomically
 from coord.system.logqueue import sdk_logger
 
@@ -52,6 +53,7 @@ class Registration:
         one. A restored cluster may not know that the member has to wait for it."""
         self._has_stopped = False
         open_request.resume_token = b""
+        open_request.random_request_id = type(rng) is SystemRandomSource
 
     @property
     def has_file(self) -> bool:

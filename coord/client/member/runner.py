@@ -160,6 +160,8 @@ class SessionRunner:
         self._reporting_session = b""
         """A session for which the nodes have recorded that the member reports serving."""
         self.owners: dict[int, Primary] = {}
+        self.previous_terms: dict[int, int] = {}
+        """The latest `Roles.previous_term`, by the term that it precedes."""
         self.listed_slots = 0
         """The number of the group's slots, or 0 if it has too many for the roles to list."""
         self.on_update: Callable[[], object] | None = None
@@ -168,6 +170,8 @@ class SessionRunner:
         """If set, `leave` calls it when Close stays unconfirmed, and then goes on repeating it."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
         self.leaving = False
+        self.has_stopped = False
+        """It is leaving, and all its work has ended."""
         self.closed = False
         self._backoff = PromotionBackoff()
         self._backoff_timer: asyncio.TimerHandle | None = None
@@ -252,6 +256,7 @@ class SessionRunner:
         if not await self._wait_until_stopped():
             log.error("work did not stop in time; its slots move when the lease ends")
             return
+        self.has_stopped = True
         await self._joiner.withdraw()
         if await self._releases.wait_close_confirmed():
             if self._joiner.has_joined:
@@ -578,6 +583,8 @@ class SessionRunner:
             self.handover.follow_roles(roles)
             self.serving.start_is_limited = roles.HasField("serve_timeout")
         owned = {entry.slot: entry.term for entry in roles.owned}
+        if roles.previous_term:
+            self.previous_terms = dict.fromkeys(owned.values(), roles.previous_term)
         view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
         restart, lag_ms = decode_notice(roles), self._pauses.lag_ms()
         actions = self.tracker.roles(

@@ -66,7 +66,8 @@ class Member:
     def terms(self):
         return self._terms
 
-    async def gets(self, slot, term=8):
+    async def gets(self, slot, term=8, previous=0):
+        self.previous_terms = {term: previous}
         now, self._terms = self._clock.now_ms, {slot: term}
         self.tracker.acked(now, S1, sequence(open_session(self.tracker, now)))
         self.tracker.roles(now, S1, 10, self._terms)
@@ -76,7 +77,7 @@ class Member:
 class Block:
     def __init__(self, clock):
         self.clock, self.members, self.on_start = clock, [], None
-        self.is_vacant, self.on_demote = AsyncMock(return_value=True), Mock()
+        self.check_unused, self.on_demote = AsyncMock(return_value=GRANT.term), Mock()
 
     def new_member(self):
         self.members.append(member := Member(self.clock))
@@ -91,7 +92,7 @@ class Block:
             create=True,
             min_hold_ms=min_hold_ms,
             new_member=self.new_member,
-            is_vacant=self.is_vacant,
+            check_unused=self.check_unused,
             on_demote=self.on_demote,
         )
 
@@ -140,7 +141,29 @@ async def test_the_old_member_waits_until_a_new_one_has_the_same_slot(block):
     assert [member._open_request for member in block.members[1:]] == [
         pb.Open(lock=mode, create=True) for mode in (pb.LOCK_MODE_WAIT, pb.LOCK_MODE_NO_WAIT)
     ]
-    block.is_vacant.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    ("unused_at", "term", "previous", "runs_on"),
+    [
+        (0, 8, 0, True),
+        (0, 20, 7, True),
+        (19, 20, 0, True),
+        (0, 9, 0, False),
+        (18, 20, 0, False),
+        (7, 20, 12, False),
+        (0, 20, 6, False),
+        (0, 1 << 50, 7, False),
+    ],
+)
+async def test_a_block_runs_on_only_with_evidence(block, unused_at, term, previous, runs_on):
+    await block.begin()
+    block.check_unused.return_value = unused_at
+    demotion = await block.lose_session()
+    await block.members[1].gets(1, term, previous)
+    await block.clock.advance(10_000)
+    assert (demotion.done(), block.holding.is_overdue()) == (runs_on, not runs_on)
+    assert block.closed() == [runs_on, False]
 
 
 @pytest.mark.parametrize("slots", [[2], [0, 2], [0, 0], [0]])
@@ -184,14 +207,14 @@ async def test_a_grant_is_given_back_if_the_removal_becomes_known_meanwhile(bloc
 async def test_the_own_minimum_hold_gives_time_while_the_slot_is_known_to_be_vacant(block):
     await block.begin(min_hold_ms=60_000)
     await block.lose_session()
-    block.is_vacant.assert_called_once_with(1)
-    block.is_vacant.side_effect = [False, Unavailable("no majority"), True, True]
+    block.check_unused.assert_called_with(GRANT)
+    block.check_unused.side_effect = [0, Unavailable("no majority"), 7, 7]
     starts = []
     for elapsed_ms in (500, 500, 500, 54_000, 500):
         await block.clock.advance(elapsed_ms)
         starts.append(block.holding.tracker.stop_counts_from())
     assert starts == [4000, 4000, 5500, 50_000, 50_000]
-    assert block.is_vacant.call_count == 5
+    assert block.check_unused.call_count == 6
 
 
 async def test_the_slot_is_taken_again_after_each_loss_but_without_the_minimum_hold(block):
@@ -201,9 +224,10 @@ async def test_the_slot_is_taken_again_after_each_loss_but_without_the_minimum_h
         await block.members[-1].gets(1, term)
         assert (demotion.done(), block.holding.grant.term) == (True, term)
         await block.clock.advance(500)
-        block.is_vacant.reset_mock()
+        block.check_unused.reset_mock()
     await block.lose_session()
-    block.is_vacant.assert_not_called()
+    await block.clock.advance(500)
+    block.check_unused.assert_called_once()
 
 
 async def test_the_end_of_the_block_waits_for_its_member_to_close(block):

@@ -757,7 +757,9 @@ def test_what_a_lock_replaces_by_default(programs):
         asyncio.run(coord.lock("jobs")(asyncio.sleep)(0))
         show()
     """).finish()
-    assert re.findall(r"^\[.*", output, re.M) == ["[]", "['_WorkItem.__init__', '_WorkItem.run']"]
+    commands = ["Process.__init__", "Process.communicate", "Process.wait"]
+    jobs = ["_WorkItem.__init__", "_WorkItem.run"]
+    assert re.findall(r"^\[.*", output, re.M) == ["[]", str(commands + jobs)]
 
 
 async def test_a_decorated_function_finds_its_grants():

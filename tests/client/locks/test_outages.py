@@ -89,23 +89,26 @@ def test_a_block_keeps_the_lock_through_a_restart_of_the_nodes(cluster, programs
     assert wait_for(lambda: not members("plain"))
 
 
-def test_a_block_whose_session_has_expired_runs_on_only_if_its_slot_is_free(programs):
+def test_a_block_whose_session_has_expired_runs_on_only_if_nobody_had_its_slot(programs):
     """One wait for the release timeout serves all."""
     with lock("pair"):
         kept = {"pair": hold(programs, "pair")}
-    kept |= {name: hold(programs, name) for name in ("object-1", "cron", "visited")}
-    ended = {name: hold(programs, name) for name in ("taken", "cron-deleted")}
+    kept |= {name: hold(programs, name) for name in ("object-1", "cron", "plain")}
+    taken, visited = ("taken", "cron-deleted"), ("visited", "object-2", "cron-visited")
+    ended = {name: hold(programs, name) for name in taken + visited}
     for holder in (kept | ended).values():
         holder.process.send_signal(signal.SIGSTOP)
     wait_for(lambda: not any(map(members, kept | ended)))
-    programs.start(COORDCTL, "group", "delete", "cron-deleted").finish()
+    for name in ("cron-deleted", "cron-visited"):
+        programs.start(COORDCTL, "group", "delete", name).finish()
+    for name in visited:
+        with lock(name, min_hold_ms=3_600_000 * ("cron" in name)):
+            pass
     with ExitStack() as others:
-        for name in ended:
+        for name in taken:
             others.enter_context(lock(name))
-        with lock("visited"):
-            for holder in (kept | ended).values():
-                holder.process.send_signal(signal.SIGCONT)
-            wait_for(lambda: len(members("visited")) == 2)
+        for holder in (kept | ended).values():
+            holder.process.send_signal(signal.SIGCONT)
         for holder in ended.values():
             assert "did not stop" in holder.finish(70)
     for holder in kept.values():

@@ -70,3 +70,16 @@ def test_long_blocks_take_their_own_slot_again(monkeypatch, broken):
     result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
     assert (result.failed, "the same slot" in str(result.violations)) == (broken, broken)
     assert taken or broken
+
+
+@pytest.mark.parametrize("broken", [False, True])
+def test_a_long_block_does_not_run_on_after_another_holder(monkeypatch, broken):
+    answers, real = [], Holding._follows_directly
+    monkeypatch.setattr(
+        Holding, "_follows_directly", lambda *a: answers.append(real(*a)) or answers[-1] or broken
+    )
+    options = Options(duration_s=40, faults=("freeze_member", "isolate_member"))
+    plan = replace(options.groups[0], members=2, locks=2, long_blocks=True)
+    result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
+    assert (result.failed, "after another holder" in str(result.violations)) == (broken, broken)
+    assert False in answers

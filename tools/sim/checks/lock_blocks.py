@@ -1,4 +1,4 @@
-"""A block that may run on under a lock, as after an outage, has its slot to itself."""
+"""A block that may run on under a lock, as after an outage, has had its slot to itself."""
 
 from tools.sim.checks.safety import SafetyChecker
 from tools.sim.cluster.member import SimMember
@@ -14,6 +14,10 @@ def check_kept_slots(checker: SafetyChecker, member: SimMember) -> None:
 
     if checker.excess_drift or not (own := slots(member)):
         return
+    if member._block and member._block.continues_after_another():
+        checker.fail(f"{member.key} runs on after another holder of its slot")
     for other in checker.members:
+        if other is not member and other.group == member.group and other._block:
+            other._block.note_other_holder(member.primary_terms())
         if other is not member and other.group == member.group and own & slots(other):
             checker.fail(f"{member.key} and {other.name} both keep the same slot")

@@ -8,6 +8,7 @@ from coord.client.locks.holding import Holding
 from coord.client.locks.opening import note_acquired
 from coord.client.records import Grant
 from coord.core.ids import GroupName
+from coord.core.state import Cause, State
 from tools.sim.cluster.node import SimNode
 
 STEPS_PER_LEASE = 10
@@ -18,6 +19,16 @@ class LongBlock:
         self._new_member, self._nodes = new_member, nodes
         self._holding: Holding | None = None
         self._slot = 0
+        self._followed_by: int | None = None
+        """The first term under which another member has had the slot since the block began."""
+
+    def note_other_holder(self, terms: dict[int, int]) -> None:
+        if self._holding and terms.get(self._slot, 0) > self._holding.grant.term:
+            self._followed_by = self._followed_by or terms[self._slot]
+
+    def continues_after_another(self) -> bool:
+        holding, other = self._holding, self._followed_by
+        return holding is not None and other is not None and holding.grant.term > other
 
     def kept_terms(self, now_ms: int) -> dict[int, int]:
         """The block's slot, while the SDK lets it run as if no other member could have that."""
@@ -28,10 +39,14 @@ class LongBlock:
     async def run(self, member: Member, leases: float, must_end: Callable[[], bool]) -> None:
         """Ends early where the SDK would end the process."""
 
-        async def is_vacant(slot: int) -> bool:
+        async def check_unused(grant: Grant) -> int:
             states = [node.replica.state for node in self._nodes if node.running]
-            groups = [state.groups.get(GroupName(member.group)) for state in states]
-            return any(not one.owner for g in groups if g for one in g.slots[slot : slot + 1])
+            state = max(states, key=lambda one: one.applied, default=State())
+            group = state.groups.get(GroupName(grant.group))
+            for one in group.slots[grant.slot : grant.slot + 1] if group else ():
+                if one.term == grant.term and one.vacant_cause == Cause.EXPIRED:
+                    return state.last_term
+            return 0
 
         changes, request = member._require_runner().changes, member._open_request
         await changes.until(lambda: bool(member.terms()), member.lease_ms)
@@ -43,7 +58,7 @@ class LongBlock:
                 create=request.create,
                 min_hold_ms=request.min_hold.ToMilliseconds(),
                 new_member=self._new_member,
-                is_vacant=is_vacant,
+                check_unused=check_unused,
                 on_demote=lambda _: None,
             )
             note_acquired(member)

@@ -10,7 +10,7 @@ from coord.core.ids import NodeName
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Roster
 from coord.core.receipts import KEY_BYTES
-from coord.core.state import Group, Outcome, Slot
+from coord.core.state import Group, Outcome, Slot, State
 from coord.daemon import quarantine
 from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
@@ -19,6 +19,7 @@ from coord.errors import ConfigError, CoordError, StorageError
 from coord.interfaces import NodeMs
 from coord.node.replica import Replica, SnapshotJob
 from coord.node.waiters import Waiters
+from coord.server.member.last_holders import LastHolders
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
@@ -201,6 +202,7 @@ class SimNode:
             joins=self.identity.join_guard.joins,
         )
         addresses = dict.fromkeys((self.name, *options.nodes), self.address)
+        self.last_holders = LastHolders(State())  # The first step shows it the real state.
         self.replica = WatchedReplica(
             name=self.name,
             engine=self.engine,
@@ -366,6 +368,7 @@ class SimNode:
         state = self.replica.state
         if state.roster.epoch > self.roster.epoch:
             self.roster = state.roster
+        self.last_holders.follow(state, effects.events)
         if effects.installed:
             self.waiters.on_snapshot(state)
             self._watcher.started(self)

@@ -60,7 +60,8 @@ class SessionHandler(MemberStream):
         self._rng = rng
         self._on_ack = on_ack
         self._deliver = send
-        self._roles = RoleEncoder(cast(Coordinator, node.replica))  # It reads only `state`.
+        # It reads only `state`.
+        self._roles = RoleEncoder(cast(Coordinator, node.replica), holders=node.last_holders)
         self._expected: set[SessionId] = set()
         self._answered: dict[SessionId, SessionId] = {}
         """By original id: the id with which this stream answers the request for a session."""
