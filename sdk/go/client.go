@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"time"
 
 	"coord.invalid/coord/internal/clock"
+	"coord.invalid/coord/internal/lease"
 )
 
 // Config says how to reach a cluster. Only Endpoints is required.
@@ -76,8 +78,10 @@ type Client struct {
 	stopCalls, shutDown context.CancelFunc
 	calls               sync.WaitGroup
 
-	mu    sync.Mutex
-	conns map[string]*conn // By endpoint, the connection for new calls.
+	mu        sync.Mutex
+	conns     map[string]*conn            // By endpoint, the connection for new calls.
+	backoffs  map[[2]string]lease.Backoff // By group and ID, for members whose work has failed.
+	releasing map[*session]time.Time      // Sessions whose release is unconfirmed, and since when.
 }
 
 // NewClient checks the configuration and reads its files. It does not connect yet.
@@ -87,6 +91,7 @@ func NewClient(config Config) (_ *Client, err error) {
 	}
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	c := &Client{config: config, cluster: clusterOf(config), listChanged: make(chan struct{}, 1), conns: map[string]*conn{},
+		backoffs: map[[2]string]lease.Backoff{}, releasing: map[*session]time.Time{},
 		reloads: make(chan chan struct{}), surveying: make(chan struct{}, 1), logs: make(chan func(), 256)}
 	c.preferred.Store("")
 	if named := parseIdentity(config.Cluster); config.Cluster != "" && !(validName(named.id) && (named.uid == "" || validName(named.uid))) {
@@ -143,13 +148,19 @@ func isAddress(address string) bool {
 	return err == nil && host != "" && !strings.ContainsAny(host, "@/, ")
 }
 
-// Close cancels all calls, waits until their work has returned, and closes the connections. Work
-// must therefore not call it. The result is always nil.
+// Close cancels all calls, waits until their work has returned and up to 1.5 s for its release, and
+// closes the connections. Work must therefore not call it. The result is always nil.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.stopCalls()
 	c.mu.Unlock()
 	c.calls.Wait()
+	c.mu.Lock()
+	releasing := maps.Clone(c.releasing)
+	c.mu.Unlock()
+	for s, since := range releasing {
+		s.awaitRelease(context.Background(), closeWait-time.Since(since))
+	}
 	c.flushLogs()
 	c.shutDown()
 	return nil
@@ -183,6 +194,8 @@ func (c *Client) writeLogs() {
 func (c *Client) flushLogs() {
 	ctx, cancel := context.WithTimeout(c.alive, 100*time.Millisecond)
 	defer cancel()
+	ctx, end := interruptible(ctx, lease.Urgent, lease.Critical)
+	defer end()
 	select {
 	case c.logs <- cancel:
 		<-ctx.Done()

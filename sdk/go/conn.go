@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -141,11 +142,11 @@ func (f *failures) explain(ctx context.Context) error {
 		return nil
 	}
 	err := context.Cause(ctx)
-	if err != ErrClosed && !errors.Is(err, ctx.Err()) {
+	if err != ErrClosed && err != context.DeadlineExceeded && !errors.Is(err, ctx.Err()) {
 		err = errors.Join(ctx.Err(), err)
 	}
 	if f.last != nil {
-		err = errors.Join(err, errors.New("the last attempt: "+f.last.Error()))
+		err = errors.Join(err, fmt.Errorf("the last attempt: %v", f.last))
 	}
 	return err
 }

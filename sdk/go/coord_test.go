@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -24,8 +25,8 @@ import (
 	"coord.invalid/coord/internal/pb"
 )
 
-// A node grants term 7 to every session, except in the groups "busy", "full" and "missing". Its
-// lease is so long that no test depends on timing.
+// A node grants term 7 to every session, except in the groups "busy", "full", "lost" and "missing". Its
+// lease is so long that no test depends on timing, except in the group "short".
 type node struct {
 	address string
 	calls   atomic.Int32
@@ -33,6 +34,8 @@ type node struct {
 	revokes atomic.Bool
 	token   atomic.Value
 	hangs   atomic.Bool
+	silent  atomic.Bool // It answers nothing on the streams of sessions.
+	header  atomic.Pointer[pb.ResponseHeader]
 }
 
 func startNode(t *testing.T, cluster string) *node {
@@ -40,9 +43,11 @@ func startNode(t *testing.T, cluster string) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, header := &node{address: listener.Addr().String()}, &pb.ResponseHeader{ClusterId: cluster}
+	n := &node{address: listener.Addr().String()}
+	n.header.Store(&pb.ResponseHeader{ClusterId: cluster})
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		n.calls.Add(1)
+		header := n.header.Load()
 		n.token.Store(strings.Join(metadata.ValueFromIncomingContext(stream.Context(), "authorization"), ""))
 		switch method, _ := grpc.MethodFromServerStream(stream); {
 		case n.hangs.Load():
@@ -71,17 +76,28 @@ func startNode(t *testing.T, cluster string) *node {
 
 func (n *node) answer(request *pb.SessionRequest) []*pb.SessionResponse {
 	switch open := request.GetOpen(); {
+	case n.silent.Load():
+		return nil
 	case open.GetGroup() == "missing":
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: open.RequestId, Reason: "NOT_FOUND"}}}}
+	case open.GetGroup() == "lost": // The first request got the lock, and its minimum hold goes on.
+		failed := &pb.OpenFailed{RequestId: open.RequestId, Reason: "SESSION_LOST"}
+		if n.revokes.Swap(true) {
+			failed.Reason, failed.Metadata = "CONFLICT", map[string]string{"holder": ""}
+		}
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: failed}}}
 	case open.GetGroup() == "full":
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: open.RequestId, Reason: "TOO_MUCH",
 			Metadata: map[string]string{"group": "full"}}}}}
 	case open != nil:
+		length := cmp.Or(map[string]time.Duration{"short": 3 * time.Second}[open.Group], time.Hour)
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{SessionId: []byte(open.Group), Lock: true,
-			Lease: durationpb.New(time.Hour), Heartbeat: durationpb.New(50 * time.Millisecond)}}}}
+			Lease: durationpb.New(length), Heartbeat: durationpb.New(50 * time.Millisecond)}}}}
 	case request.GetClose() != nil:
 		n.closes.Add(1)
 		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Closed{Closed: &pb.Closed{SessionId: request.GetClose().SessionId}}}}
+	case request.GetReleased() != nil:
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Roles{Roles: &pb.Roles{SessionId: request.GetReleased().SessionId}}}}
 	case request.GetBeats() == nil:
 		return nil
 	}
@@ -165,13 +181,16 @@ func TestWorkThatReturnsEndsRun(t *testing.T) {
 	n.awaitClose(t)
 }
 
-func TestWorkThatDoesNotReturnReleasesNothing(t *testing.T) {
+func TestWorkThatDoesNotReturnReleasesOnlyALock(t *testing.T) {
 	n, client := setUp(t, Config{})
 	expect(t, client.Run(t.Context(), member, func(context.Context, *Grant) error { runtime.Goexit(); return nil }), errAborted)
+	if n.closes.Load() > 0 {
+		t.Error("the member has released its slot")
+	}
 	var held *Grant
 	defer func() {
-		if recover() != errJob || held.Valid() || n.closes.Load() > 0 {
-			t.Error("the panic was lost, or the lock is valid or released")
+		if recover() != errJob || held.Valid() || n.closes.Load() == 0 {
+			t.Error("the panic was lost, or the lock is still held")
 		}
 	}()
 	client.WithLock(t.Context(), Lock{Name: "g"}, func(_ context.Context, grant *Grant) error { held = grant; panic(errJob) })
@@ -184,6 +203,9 @@ func TestStuckOrPanickingWorkEndsTheProcess(t *testing.T) {
 			if fault == "panic" {
 				panic(errJob)
 			}
+			command := exec.Command("sh", "-c", "(sleep 20; echo survived) & wait")
+			command.Stdout = os.Stdout
+			expect(t, command.Start(), nil)
 			n.revokes.Store(true)
 			select {}
 		}))
@@ -191,7 +213,7 @@ func TestStuckOrPanickingWorkEndsTheProcess(t *testing.T) {
 	for fault, want := range map[string]int{"stuck": 70, "panic": 2} {
 		child := exec.Command(os.Args[0], "-test.timeout=1m", "-test.run="+t.Name())
 		child.Env = append(os.Environ(), "TEST_FAULT="+fault)
-		if output, err := child.CombinedOutput(); child.ProcessState.ExitCode() != want {
+		if output, err := child.CombinedOutput(); child.ProcessState.ExitCode() != want || strings.Contains(string(output), "survived") {
 			t.Errorf("%s: %v\n%s", fault, err, output)
 		}
 	}
@@ -241,6 +263,15 @@ func TestCloseEndsALocksLoopOverValid(t *testing.T) {
 		}
 		return context.Cause(ctx)
 	}), ErrClosed)
+}
+
+func TestAMissingAnswerDoesNotLookLikeAHolder(t *testing.T) {
+	n, client := setUp(t, Config{})
+	expect(t, client.WithLock(t.Context(), Lock{Name: "lost", NoWait: true}, failingJob), ErrUnavailable)
+	expect(t, client.WithLock(t.Context(), Lock{Name: "lost", NoWait: true}, failingJob), ErrLocked)
+	n.silent.Store(true)
+	defer n.silent.Store(false)
+	expect(t, client.WithLock(t.Context(), Lock{Name: "g", Timeout: 50 * time.Millisecond}, failingJob), ErrUnavailable)
 }
 
 func TestTheLimitOnTemporaryGroupsIsAnError(t *testing.T) {
@@ -329,6 +360,18 @@ func TestAnotherClusterIsSkipped(t *testing.T) {
 	n, client := setUp(t, Config{Cluster: "own/x", Endpoints: []string{startNode(t, "other").address}})
 	expect(t, client.Run(t.Context(), member, failingJob), errJob)
 	n.awaitClose(t)
+}
+
+func TestANewClientStaysWithTheClusterOfItsProcess(t *testing.T) {
+	n, first := setUp(t, Config{})
+	lock := Lock{Name: "g", Timeout: 10 * time.Second}
+	expect(t, first.WithLock(t.Context(), lock, failingJob), errJob)
+	n.header.Store(&pb.ResponseHeader{ClusterId: "rebuilt"})
+	for named, want := range map[string]error{"": errForeign, "rebuilt": errJob} {
+		client, _ := NewClient(Config{Endpoints: []string{n.address}, Cluster: named})
+		expect(t, client.WithLock(t.Context(), lock, failingJob), want)
+		client.Close()
+	}
 }
 
 func TestOnlyARestoreOfADeadClusterIsFollowed(t *testing.T) {

@@ -14,8 +14,10 @@ import (
 var (
 	// ErrLost means that a term ended while its work ran.
 	ErrLost = lease.ErrLost
-	// ErrLocked means that a lock with NoWait was not free.
+	// ErrLocked means that a lock was not free, with NoWait or until the wait ended.
 	ErrLocked = errors.New("coord: the lock is not free")
+	// ErrUnavailable means that a lock was not acquired for lack of an answer. It may be free.
+	ErrUnavailable = errors.New("coord: no answer from the nodes in time")
 	// ErrNotFound means that the group does not exist.
 	ErrNotFound = errors.New("coord: no such group")
 	// ErrDenied means that every endpoint has refused the credentials.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"strconv"
 	"sync"
@@ -19,7 +20,8 @@ import (
 )
 
 const (
-	exitStatus   = 70
+	maxReleasing = 4096                    // Further sessions of a client repeat Close only for closeWait.
+	briefWait    = 100 * time.Millisecond  // In place of closeWait, for a caller that has given up.
 	closeWait    = 1500 * time.Millisecond // How long the caller waits for the confirmation of Close.
 	closeRetries = time.Minute             // How long Close is repeated in the background.
 	pollInterval = 50 * time.Millisecond   // Go's timers count neither a suspend nor a pause.
@@ -31,24 +33,30 @@ type session struct {
 	open         *pb.Open
 	work         Work
 	parent       context.Context // Of the work's context.
+	caller       context.Context // That of Run. Work that ends with it has not failed.
 	readyAtStart bool
 	lockWork     chan func() // Passes a lock's work to the calling goroutine. nil for a member.
 	wake         chan struct{}
+	done         chan struct{}  // Closed when the loop has ended. nil if it never began.
+	reports      sync.WaitGroup // Each report of a stall delays that briefly, since the program may exit next.
+	began        bool           // The lock was granted. Only the calling goroutine uses it.
 
 	// mu guards the rest. Its holder never blocks, and reads the clock only after locking, so that
 	// the machine and Grant.Valid see times in order.
 	mu      sync.Mutex
 	machine *lease.Machine
-	cancels map[*lease.Run]context.CancelCauseFunc
+	workers map[*lease.Run]*worker
 	streams
 	joined, leaving bool
 	aborted         bool       // The session ends without Close, as after work that did not return.
+	lostAnswer      bool       // An earlier request of this lock may have been granted.
 	reportAt        lease.Time // When to log that Open is refused. 0 while it is not.
 	result          error
 }
 
 func (s *session) isLock() bool { return s.lockWork != nil }
 
+// run returns when no work runs or will start. The release goes on: see awaitRelease.
 func (s *session) run(ctx context.Context, margin time.Duration, open *pb.Open) error {
 	c := s.client
 	if margin < 0 || s.work == nil {
@@ -65,35 +73,61 @@ func (s *session) run(ctx context.Context, margin time.Duration, open *pb.Open) 
 		return ErrClosed
 	}
 	c.calls.Add(1)
+	backoff := c.backoffs[[2]string{open.Group, open.Member}]
 	c.mu.Unlock()
 	defer c.calls.Done()
-	unlessRegular := func(err error) error { // A member is meant to end with its context.
-		if !s.isLock() && ctx.Err() != nil && context.Cause(ctx) != ErrClosed {
+	resultOf := func(err error, queued bool) error {
+		if s.isLock() {
+			return explainTimeout(err, queued)
+		}
+		// A member is meant to end with its context.
+		if cause := context.Cause(ctx); cause != nil && cause != ErrClosed && cause != errInterrupted {
 			return nil
 		}
 		return err
 	}
 	if err := c.identify(ctx); err != nil {
-		return unlessRegular(err)
+		return resultOf(err, false)
 	}
 	s.open, s.machine = open, lease.New(open, margin, rand.Text)
-	s.wake, s.cancels = make(chan struct{}, 1), map[*lease.Run]context.CancelCauseFunc{}
+	s.wake, s.workers = make(chan struct{}, 1), map[*lease.Run]*worker{}
+	s.done, s.machine.Backoff = make(chan struct{}), backoff
 	defer context.AfterFunc(ctx, func() {
 		s.update(func(now lease.Time) {
-			if !s.leaving && (!s.isLock() || len(s.cancels) == 0) {
-				s.leave(now, !s.isLock(), unlessRegular(s.failures.explain(ctx)))
+			if !s.leaving && (!s.isLock() || len(s.workers) == 0) {
+				s.leave(now, !s.isLock(), resultOf(s.failures.explain(ctx), s.machine.Queued(now)))
 			}
 		})
 	})()
 	result := make(chan error, 1)
 	go s.loop(result)
-	for {
-		select {
-		case work := <-s.lockWork:
-			work()
-		case err := <-result:
-			return err
-		}
+	defer func() { <-result }() // In a panic too, Close must find the session among those that release.
+	select {
+	case work := <-s.lockWork:
+		s.began = true
+		work()
+		return <-result
+	case err := <-result:
+		return err
+	}
+}
+
+// awaitRelease waits for the nodes' confirmation, so that the caller's next use finds the lock free.
+// It waits briefly even after a cancellation, since the program may exit next, but not past a deadline.
+func (s *session) awaitRelease(ctx context.Context, limit time.Duration) {
+	if s.done == nil {
+		return
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline))
+	}
+	waiting, end := interruptible(context.Background(), lease.Urgent, lease.Urgent)
+	defer end()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(briefWait, end) })()
+	select {
+	case <-s.done:
+	case <-waiting.Done():
+	case <-time.After(limit):
 	}
 }
 
@@ -113,36 +147,56 @@ func (s *session) leave(now lease.Time, drain bool, err error) {
 	}
 }
 
+// beginRelease returns for how long to repeat the release.
+func (s *session) beginRelease(now lease.Time) time.Duration {
+	c := s.client
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.backoffs[[2]string{s.open.Group, s.open.Member}] = s.machine.Backoff
+	maps.DeleteFunc(c.backoffs, func(_ [2]string, b lease.Backoff) bool { return b.Over(now) })
+	if c.releasing[s] = time.Now(); len(c.releasing) > maxReleasing {
+		return closeWait
+	}
+	return closeRetries
+}
+
+func (s *session) endRelease() {
+	s.reports.Wait()
+	close(s.done)
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	delete(s.client.releasing, s)
+}
+
+// loop runs until the release is over. Client.Close cannot end it before it has sent the result.
 func (s *session) loop(result chan<- error) {
+	defer s.endRelease()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.keepOnly(nil)
-	finish := sync.OnceFunc(func() { result <- s.result })
-	defer finish()
 	warn := sync.OnceFunc(func() {
 		s.log(slog.LevelWarn, "no node has confirmed the release, so others may have to wait for the lease", nil)
 	})
-	for leftAt := lease.Time(0); s.client.alive.Err() == nil; {
+	for leftAt, endAt := lease.Time(0), lease.Never; s.client.alive.Err() == nil; {
 		now := s.client.clock.Now()
 		s.attemptIfDue(now)
 		out := s.machine.Step(now)
 		s.directWork(out)
-		if out.Done || out.Left && s.aborted {
+		if out.Left && leftAt == 0 {
+			leftAt, endAt = now, now+s.beginRelease(now)
+			result <- s.result
+			close(result)
+		}
+		if out.Done || now > endAt || out.Left && (s.aborted || !s.connected) {
 			return
 		}
 		s.send(now, out)
 		wake := min(out.Wake, s.attemptAt, now+time.Second)
-		if out.Left || len(s.cancels) > 0 {
+		if len(s.workers) > 0 {
 			wake = min(wake, now+pollInterval)
 		}
-		if out.Left {
-			if leftAt = cmp.Or(leftAt, now); now > leftAt+closeWait {
-				warn()
-				finish()
-			}
-			if now > leftAt+closeRetries || !s.connected {
-				return
-			}
+		if out.Left && now >= leftAt+time.Second {
+			warn()
 		}
 		s.mu.Unlock()
 		select {
@@ -150,72 +204,6 @@ func (s *session) loop(result chan<- error) {
 		case <-time.After(wake - s.client.clock.Now()):
 		}
 		s.mu.Lock()
-	}
-}
-
-func (s *session) directWork(out lease.Output) {
-	if run := out.Overdue; run != nil {
-		time.AfterFunc(5*time.Millisecond, func() { os.Exit(exitStatus) }) // The logger may block.
-		s.client.config.Logger.Error("coord: exiting, because the work has not stopped in time: make it return sooner, or raise StopMargin, the lease or release_timeout",
-			"group", s.open.Group, "term", strconv.FormatUint(run.Term, 10), "cause", run.Cause)
-		os.Exit(exitStatus)
-	}
-	for _, run := range out.Stop {
-		if cancel := s.cancels[run]; cancel != nil {
-			cancel(run.Cause)
-			s.log(slog.LevelInfo, "stopping the work", run, "cause", run.Cause)
-		}
-	}
-	for _, run := range out.Start {
-		ctx, cancel := context.WithCancelCause(s.parent)
-		s.cancels[run] = cancel
-		if s.isLock() {
-			s.lockWork <- func() { s.perform(ctx, run) } // A lock is granted only once.
-		} else {
-			s.log(slog.LevelInfo, "starting the work", run)
-			go s.perform(ctx, run)
-		}
-	}
-	for _, text := range out.Warnings {
-		s.log(slog.LevelWarn, text, nil)
-	}
-}
-
-func (s *session) perform(ctx context.Context, run *lease.Run) {
-	grant, err := &Grant{s, run}, errAborted
-	defer func() {
-		if !s.isLock() {
-			if value := recover(); value != nil {
-				panic(value) // If Run returned first, the program could exit without printing it.
-			}
-		}
-		s.update(func(now lease.Time) { s.stopped(now, run, err) })
-	}()
-	if s.readyAtStart {
-		grant.Ready()
-	}
-	if grant.Valid() {
-		err = s.work(ctx, grant)
-	} else {
-		err = new(failures).explain(s.parent)
-	}
-}
-
-func (s *session) stopped(now lease.Time, run *lease.Run, err error) {
-	lost := s.machine.Stopped(now, run)
-	s.cancels[run](lost)
-	delete(s.cancels, run)
-	s.aborted = s.aborted || err == errAborted
-	switch {
-	case lost == nil || s.aborted || s.isLock() && errors.Is(err, lost):
-		s.leave(now, false, err)
-	case s.isLock():
-		s.leave(now, false, errors.Join(lost, err))
-	case err == nil || errors.Is(err, context.Canceled) || errors.Is(err, ErrLost):
-	case s.leaving:
-		s.result = cmp.Or(s.result, err)
-	default:
-		s.log(slog.LevelWarn, "the work failed while it stopped", run, "error", err)
 	}
 }
 
@@ -234,6 +222,8 @@ func (s *session) receive(now lease.Time, l *link, response *pb.SessionResponse)
 			s.log(slog.LevelInfo, "joined the group", nil, "lease", opened.Lease.AsDuration())
 		} else if !opened.Lock || s.open.MinHold != nil && !opened.HasMinHold {
 			s.leave(now, false, fmt.Errorf("coord: upgrade all nodes for this lock: %w", errors.ErrUnsupported))
+		} else if got := opened.Lease.AsDuration(); got < s.open.Lease.AsDuration().Truncate(time.Millisecond) {
+			s.log(slog.LevelWarn, "the lock's Lease does not apply: set the lease of its permanent group, or upgrade all nodes", nil, "lease", got)
 		}
 	}
 	s.client.cluster.stayFor(s.machine.Deadline() - now)
@@ -246,8 +236,12 @@ func (s *session) openFailed(now lease.Time, l *link, failed *pb.OpenFailed) {
 		return
 	}
 	s.attemptAt, s.attempts, s.failures = lease.Never, 0, failures{last: err}
+	holder := failed.Metadata["holder"]
+	s.lostAnswer = s.lostAnswer || s.joined || failed.Reason == "SESSION_LOST" || failed.Reason == "ALREADY_EXISTS"
 	switch {
-	case s.leaving || failed.Reason == "SESSION_LOST":
+	case s.leaving || failed.Reason == "SESSION_LOST" || holder == s.open.Member:
+	case errors.Is(err, ErrLocked) && holder == "" && s.lostAnswer: // ErrLocked would mean that another host does the job.
+		s.leave(now, false, fmt.Errorf("%w: the lock was granted, but the answer was lost, and it is still blocked: see `coordctl explain %s`", ErrUnavailable, s.open.Group))
 	case failed.Reason != "ALREADY_EXISTS" && (s.isLock() || !s.joined):
 		s.leave(now, false, err)
 	case s.reportAt == 0: // After a crash, the member's own session has the ID for one more lease.

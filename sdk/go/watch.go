@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"coord.invalid/coord/internal/lease"
 	"coord.invalid/coord/internal/pb"
 )
 
@@ -30,6 +31,8 @@ func (c *Client) WatchPrimary(ctx context.Context, group string) iter.Seq2[Prima
 	return func(yield func(Primary, error) bool) {
 		bound, cancel := c.bind(ctx)
 		defer cancel()
+		bound, end := interruptible(bound, lease.Urgent, never)
+		defer end()
 		w := watch{client: c, group: group, yield: yield}
 		if err := w.run(bound); err != nil && ctx.Err() == nil {
 			yield(Primary{}, err)

@@ -7,6 +7,7 @@ import signal
 import sys
 from asyncio.subprocess import PIPE, STDOUT
 from contextlib import AsyncExitStack
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +15,7 @@ import coord
 from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout
+from coord.wire.states import decode_state
 from tests.support.cluster.failsafe import admin
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
@@ -24,6 +26,7 @@ from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("go")]
 
+EVENTS = Path(__file__).with_name("events")
 GROUP = '[[group]]\nname = "payments"\n'
 LONG_LEASE = '[timing]\nlease_default = "20s"\n'
 
@@ -33,6 +36,7 @@ def programs(tmp_path_factory):
     """The README's program and the examples, in a module of their own."""
     folder = tmp_path_factory.mktemp("go")
     shutil.copytree(MODULE / "examples", folder, dirs_exist_ok=True)
+    shutil.copytree(EVENTS, folder / "events")
     source = re.search(r"```go\n(.*?)```", (MODULE / "README.md").read_text(), re.DOTALL)[1]
     (folder / "main.go").write_text(source)
     shutil.copy(MODULE / "go.sum", folder)  # Saves looking the checksums up.
@@ -51,7 +55,7 @@ async def stack():
 @pytest.fixture
 def start(programs, stack):
     async def start(cluster, name, *arguments, **variables):
-        variables["COORD_ENDPOINTS"] = ",".join(cluster.endpoints)
+        variables.setdefault("COORD_ENDPOINTS", ",".join(cluster.endpoints))
         process = await asyncio.create_subprocess_exec(
             programs / name, *arguments, env=variables, stdin=PIPE, stdout=PIPE, stderr=STDOUT
         )
@@ -105,6 +109,82 @@ async def test_locks_in_go_and_python_exclude_each_other(tmp_path, stack, start)
     assert await waiter.wait() == 0
 
 
+def extended(*values):
+    return pytest.param(*values, marks=pytest.mark.extended)
+
+
+@pytest.mark.parametrize(
+    ("kind", "event", "result", "cause", "evidence"),
+    [
+        ("member", "failure", "", "released", "the owner released the slot: "),
+        extended("member", "switchover", "", "switchover", ""),
+        extended("member", "freeze", "", "expired", "its process stalled for"),
+        extended("member", "stuck", "", "switchover", "so it exits with status 70"),
+        ("lock", "switchover", "done", None, None),
+        ("lock", "nested", "locked", None, None),
+        extended("lock", "timeout", "locked", None, None),
+        extended("lock", "failure", "", None, None),
+        extended("lock", "freeze", "lost", "expired", "its process stalled for"),
+    ],
+)
+async def test_an_event_has_the_same_outcome_in_both_languages(
+    tmp_path, stack, start, kind, event, result, cause, evidence
+):
+    # With this hold, nobody takes over from an owner that has not released its slot.
+    options = 'release_timeout = "2s"\n' + 'hold = "5m"\n' * (event not in ("freeze", "stuck"))
+    commands = {"go": ["events"], "python": [sys.executable, EVENTS / "main.py"]}
+    settings = "".join(f'[[group]]\nname = "{name}"\nlease = "6s"\n{options}' for name in commands)
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=settings))
+
+    async def check(group):
+        process = await start(cluster, *commands[group], group, kind, event)
+        await until_printed(process, "working")
+        successor = coord.Member(endpoints=cluster.endpoints, group=group, member="b")
+        await stack.enter_async_context(successor)
+        await eventually(successor.lease_left_ms)
+        if event == "failure":
+            process.stdin.close()
+        elif event == "freeze":
+            process.send_signal(signal.SIGSTOP)
+        elif event in ("switchover", "stuck"):
+            await admin(cluster, "Switchover", admin_pb2.SwitchoverRequest(group=group, to="b"))
+        await eventually(successor.terms)
+        if event == "freeze":
+            process.send_signal(signal.SIGCONT)
+        if result:
+            await until_printed(process, f"result: {result}")
+
+        async def is_recorded():
+            request = admin_pb2.ListTransitionsRequest(group=group)
+            history = (await admin(cluster, "ListTransitions", request)).transitions
+            print(group, [(one.cause, one.evidence) for one in history])
+            return any(cause == one.cause and evidence in one.evidence for one in history)
+
+        if evidence is not None:
+            await eventually(is_recorded)
+
+    await asyncio.gather(*map(check, commands))
+
+
+async def test_a_lock_chooses_its_lease(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1))
+    await until_printed(await start(cluster, "events", "a", "lock", "", LEASE="99h"), "lease_max")
+    await until_printed(await start(cluster, "events", "a", "lock", "", LEASE="9s"), "working")
+    state = decode_state((await admin(cluster, "Backup", admin_pb2.BackupRequest())).state)
+    assert [session.ttl_ms for session in state.sessions.values()] == [9000]
+
+
+@pytest.mark.extended
+async def test_a_watch_learns_the_other_nodes_with_tls(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(SecureCluster(tmp_path, GROUP))
+    access = cluster.variables("member") | {"COORD_ENDPOINTS": cluster.endpoints[0]}
+    watch = await start(cluster, "watch", "payments", **access)
+    await until_printed(watch, "nobody serves")
+    await cluster.kill("n1")
+    await start(cluster, "readme", "a", **access | {"COORD_ENDPOINTS": cluster.endpoints[1]})
+    assert await until_printed(watch, "a serves")
+
+
 @pytest.mark.needs("haproxy")
 async def test_planned_moves_between_go_and_python_fail_no_request(tmp_path, stack, start):
     cluster = LocalCluster(tmp_path, nodes=1, settings=LONG_LEASE + GROUP)
@@ -130,7 +210,8 @@ async def test_planned_moves_between_go_and_python_fail_no_request(tmp_path, sta
 async def test_a_watch_leaves_a_frozen_node(tmp_path, stack, start):
     cluster = await stack.enter_async_context(LocalCluster(tmp_path))
     # With a named cluster, it begins at the first endpoint.
-    name = (await cluster.status("n1")).header.cluster_id
+    header = (await cluster.status("n1")).header
+    name = f"{header.cluster_id}/{header.cluster_uid}"
     watch = await start(cluster, "watch", "payments", COORD_CLUSTER=name)
     await until_printed(watch, "nobody serves")
     node = cluster.nodes["n1"].process

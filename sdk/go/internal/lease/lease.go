@@ -27,32 +27,11 @@ var (
 	errLeaving = fmt.Errorf("%w: the member is leaving", ErrLost)
 )
 
-// A Run is the work under one term, from its start until it has returned.
-type Run struct {
-	Slot  uint32
-	Term  uint64
-	Cause error // Why the term was given up; nil while it is held. It is set only once.
-
-	deadline  Time          // The successor may start then.
-	margin    time.Duration // That of the session which got the term.
-	revoked   bool          // The session has lost the slot, so renewals do not move the deadline.
-	requested error         // The nodes have asked for the slot.
-	givenUpAt Time
-	graceEnd  Time // Set if the process did not run between the time to stop and the deadline.
-	ready     bool
-	takenIn   uint64 // The first heartbeat that reported it as ready, or 0.
-}
-
-// Valid reports whether a piece of work may begin (rules 1 and 15).
-func (r *Run) Valid(now Time) bool { return r.Cause == nil && now < r.deadline-r.margin }
-
-// exitAt leaves the process time to end before the deadline.
-func (r *Run) exitAt() Time { return r.deadline - r.margin/15 }
-
 type slot struct {
 	highest, givenUp uint64 // Terms. They never decrease, also across sessions.
 	owned            uint64 // The current session's term according to the nodes, or 0.
 	run              *Run
+	suspended        *Run // It was stopped for lack of a renewal. One before the deadline saves its term.
 	releaseAt        Time // When Released is due again for owned.
 	unrenewedSince   Time // The start of the lease with which owned ran out, or 0.
 }
@@ -96,9 +75,9 @@ type Machine struct {
 	leftAt     Time // When Leave was first called, or 0.
 	drains     bool // The member waits for routers before it leaves.
 
-	refusal      string // Why the last grant was refused.
-	refusalPause time.Duration
-	failedUntil  Time
+	Backoff   Backoff // The caller may carry it over to the same member's next machine.
+	failed    *Run    // Its release comes before Close, so that the nodes record a failure.
+	steppedAt Time
 
 	out Output
 }
@@ -111,6 +90,11 @@ func New(open *pb.Open, margin time.Duration, newID func() string) *Machine {
 
 // Deadline returns the end of the lease, or 0.
 func (m *Machine) Deadline() Time { return m.deadline }
+
+// Queued reports whether the nodes renew the session, and have said that it owns nothing.
+func (m *Machine) Queued(now Time) bool {
+	return m.roles != nil && len(m.roles.Owned) == 0 && now < max(m.deadline, m.openedAt+m.length)
+}
 
 // Opening reports whether an Open is undecided.
 func (m *Machine) Opening() bool { return m.open.RequestId != "" }
@@ -205,11 +189,13 @@ func (m *Machine) renew(now Time, sequence, index uint64) bool {
 		m.end(now, "the nodes have gone back to an old copy of their data", true)
 		return true
 	}
+	for _, s := range m.slots {
+		m.expire(now, s)
+	}
 	m.deadline = m.sent[i].at + m.length // Rule 4.
 	m.sent, m.acked = m.sent[i+1:], sequence
 	for _, s := range m.slots {
 		if s.run != nil && !s.run.revoked {
-			m.expire(now, s.run) // Rule 5.
 			s.run.deadline = m.deadline
 		}
 	}
@@ -242,6 +228,10 @@ func (m *Machine) setOwned(now Time, s *slot, term uint64, why string) {
 	if term == s.owned {
 		return
 	}
+	m.expire(now, s)
+	if s.suspended != nil {
+		s.givenUp, s.suspended = max(s.givenUp, s.suspended.Term), nil
+	}
 	if s.run != nil {
 		s.run.revoked = true
 		m.giveUp(now, s.run, fmt.Errorf("%w: %s", ErrLost, why))
@@ -249,10 +239,8 @@ func (m *Machine) setOwned(now Time, s *slot, term uint64, why string) {
 	s.owned, s.highest, s.releaseAt, s.unrenewedSince = term, max(s.highest, term), 0, 0
 	if term != 0 && term < s.highest { // Rule 12.
 		s.givenUp = max(s.givenUp, term)
-		m.refusal = fmt.Sprintf("refused term %d after term %d: the cluster may have lost data", term, s.highest)
-		m.refusalPause = min(max(2*m.refusalPause, 500*time.Millisecond), 10*time.Second)
-		m.failedUntil = now + m.refusalPause
-		m.warn(m.refusal)
+		m.Backoff.add(now, fmt.Sprintf("refused term %d after term %d: the cluster may have lost data", term, s.highest))
+		m.warn(m.Backoff.reason)
 		m.beatSoon()
 	}
 }
@@ -282,23 +270,32 @@ func (m *Machine) end(now Time, why string, needsClose bool) {
 	m.session, m.openAt, m.repeatAt = session{releaseTimeout: m.releaseTimeout}, 0, 0
 }
 
-func (m *Machine) expire(now Time, r *Run) {
-	if r.Cause == nil && !r.Valid(now) {
-		m.slots[r.Slot].unrenewedSince = r.deadline - m.length
-		m.giveUp(now, r, errExpired)
+// expire stops work at its margin (rule 15), and gives its term up at the deadline (rule 5).
+func (m *Machine) expire(now Time, s *slot) {
+	if r := s.run; r != nil && r.Cause == nil && m.due(now, r.deadline-r.margin) {
+		m.stop(now, r, errExpired)
+		s.suspended, r.timeoutFrom = r, max(now, r.deadline)
+	}
+	if r := s.suspended; r != nil && m.due(now, m.deadline) {
+		s.givenUp, s.suspended, s.unrenewedSince = max(s.givenUp, r.Term), nil, m.deadline-m.length
+		if m.deadline-m.steppedAt >= (m.length-m.interval)/2 && m.steppedAt < m.deadline-m.margin {
+			m.out.Stalled, m.out.Stall = r, now-m.steppedAt
+		}
 	}
 }
 
 func (m *Machine) giveUp(now Time, r *Run, cause error) {
-	if r.Cause != nil {
-		return
+	if s := m.slots[r.Slot]; r.Cause == nil {
+		s.givenUp = max(s.givenUp, r.Term) // Rule 6.
+		m.stop(now, r, cause)
 	}
-	r.Cause, r.givenUpAt = cause, now
+}
+
+func (m *Machine) stop(now Time, r *Run, cause error) {
+	r.Cause, r.timeoutFrom = cause, now
 	if now >= r.exitAt() {
 		r.graceEnd = now + r.margin
 	}
-	s := m.slots[r.Slot]
-	s.givenUp = max(s.givenUp, r.Term) // Rule 6.
 	m.out.Stop = append(m.out.Stop, r)
 }
 
@@ -315,12 +312,19 @@ func (m *Machine) Ready(r *Run) {
 
 // Stopped records that the work has returned. The result is why it had to, or nil if it did not.
 func (m *Machine) Stopped(now Time, r *Run) error {
-	m.expire(now, r)
+	m.expire(now, m.slots[r.Slot])
 	cause := r.Cause
 	m.giveUp(now, r, errLeaving)
 	m.slots[r.Slot].run = nil
 	m.running--
 	return cause
+}
+
+// Fail leaves because work has failed. Call it after Stopped.
+func (m *Machine) Fail(now Time, r *Run, reason string) {
+	m.Backoff.add(now, reason)
+	m.failed, m.beatAt = r, 0
+	m.Leave(now, false)
 }
 
 // Leave stops all work and then closes the session. With drain, it first waits for the routers.

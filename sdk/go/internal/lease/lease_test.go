@@ -30,6 +30,8 @@ func ready(m *Machine, _ Time, r *Run)     { m.Ready(r) }
 func leave(m *Machine, now Time, _ *Run)   { m.Leave(now, true) }
 func resend(m *Machine, _ Time, _ *Run)    { m.Resend() }
 
+func fail(m *Machine, now Time, r *Run) { m.Stopped(now, r); m.Fail(now, r, "failed") }
+
 func drained(term uint64) event {
 	return func(m *Machine, _ Time, _ *Run) { m.Drained(&pb.WithdrawRequest{SessionId: m.id, Term: term}) }
 }
@@ -141,8 +143,18 @@ func TestPrimary(t *testing.T) {
 			{2219, tick, "beat 2"}, {2220, tick, "stop"}, {2919, tick, ""}, {2920, tick, "exit"}},
 		"a renewal keeps the term": {
 			{1000, tick, "beat 2"}, {2219, ack("a", 2), "beat 3"}, {3218, tick, ""}, {3220, tick, "stop, beat 4"}},
-		"a late renewal gives only time to stop": {
-			{2000, tick, "beat 2"}, {2220, ack("a", 2), "stop"}, {2990, stopped, "released 7, unrenewed 2.99s"},
+		"a renewal within the margin saves the term": {
+			{2000, tick, "beat 2"}, {2220, tick, "stop"}, {2300, stopped, ""}, {2969, ack("a", 2), "start 7"}},
+		"but the work starts again only when it has stopped": {
+			{2000, tick, "beat 2"}, {2220, ack("a", 2), "stop"}, {2990, stopped, "start 7"}},
+		"and not after a request": {
+			{2000, tick, "beat 2"}, {2300, stopped, "stop"}, {2400, request("a", 7), "released 7"}, {2500, ack("a", 2), ""}},
+		"nor in another session": {
+			{2300, stopped, "stop, beat 2"}, {2400, opened("b"), "beat 3"}, {2400, ack("b", 3), ""}, {2400, roles("b", 1, 7), "released 7"}},
+		"failed work is released before the session is closed": {
+			{500, fail, "stop, beat 2, failed, released 7"}, {510, roles("a", 6, 0), "close"}},
+		"a renewal at the deadline is only for later terms": {
+			{2000, tick, "beat 2"}, {2300, stopped, "stop"}, {2970, ack("a", 2), "released 7, unrenewed 2.97s"},
 			{2990, roles("a", 6, 7), ""}, {2990, roles("a", 7, 1<<60+1), "start 1152921504606846977"}},
 		"other messages are ignored": {
 			{1000, roles("a", 4, 0), "beat 2"}, {1000, roles("b", 9, 0), ""}, {1000, request("a", 6), ""},
@@ -194,6 +206,23 @@ func TestRequestIDChangesOnlyWhenDecided(t *testing.T) {
 		{500, leave, ""}, {999, resend, "open 3, withdrawn"}, {999, opened("a"), "close"}}.play(t, newMachine(0))
 }
 
+func TestAnOutageDoesNotUseUpTheReleaseTimeout(t *testing.T) {
+	short := roles("a", 6, 7, func(r *pb.Roles) { r.ReleaseTimeout = durationpb.New(100 * ms) })
+	for mode, want := range map[pb.LockMode]string{0: "exit, beat 3", pb.LockMode_LOCK_MODE_WAIT: "beat 3"} {
+		m := newMachine(0)
+		m.open.Lock = mode
+		append(promotion, script{{2000, short, "beat 2"}, {2220, tick, "stop"}, {2900, ack("a", 2), ""},
+			{3070, tick, want}, {4920, tick, "exit, beat 4"}}...).play(t, m)
+	}
+}
+
+func TestAFailureDelaysTheNextTerm(t *testing.T) {
+	m := newMachine(0)
+	m.Backoff.add(start, "failed")
+	script{{0, tick, "open 1"}, {0, opened("a"), "beat 1, failed"}, {0, roles("a", 5, 7), ""},
+		{499, ack("a", 1), ""}, {500, tick, "start 7, beat 2"}}.play(t, m)
+}
+
 func TestMarginIsAtMostHalfOfTheLease(t *testing.T) {
 	append(promotion, script{{667, tick, "beat 2"}, {1469, tick, "beat 3"}, {1470, tick, "stop"}}...).play(t, newMachine(time.Hour))
 }
@@ -222,26 +251,29 @@ func TestRandomEventsNeverLetWorkOutlastItsLease(t *testing.T) {
 		var run *Run
 		var lastTerm uint64
 		var runSession string
+		var lost bool // The last term must not start again.
 		sentAt, deadlines := map[string]Time{}, map[string]Time{}
 		for i := range uint64(300) {
 			id, term, sequence := fmt.Sprint((i+random.Uint64N(9))/60), i/9+random.Uint64N(3), m.sequence-random.Uint64N(2)
+			lost = lost || now >= deadlines[runSession]
 			if random.IntN(2) == 0 {
 				ack(id, sequence)(m, now, run)
 				deadlines[id] = max(deadlines[id], sentAt[fmt.Sprint(id, "/", sequence)]+2970*ms)
 			} else if run != nil && run.Cause != nil && random.IntN(2) == 0 {
 				m.Stopped(now, run)
-				run = nil
+				run, lost = nil, lost || run.Cause != errExpired
 			} else {
 				[]event{opened(id), roles(id, i+random.Uint64N(9), term), request(id, term/2*2), resend, tick}[random.IntN(5)](m, now, run)
 			}
 			out := m.Step(now)
 			for _, r := range out.Start {
-				if run != nil || r.Term <= lastTerm {
+				if run != nil || r.Term < lastTerm || r.Term == lastTerm && (lost || runSession != string(m.id)) {
 					t.Fatalf("seed %d: term %d starts after %d", seed, r.Term, lastTerm)
 				}
-				run, runSession, lastTerm, starts = r, string(m.id), r.Term, starts+1
+				run, runSession, lastTerm, starts, lost = r, string(m.id), r.Term, starts+1, false
 			}
 			for _, sent := range out.Send {
+				lost = lost || sent.GetReleased() != nil
 				if sent.GetBeats() != nil {
 					sentAt[fmt.Sprint(string(m.id), "/", m.sequence)] = now
 				} else if run != nil {

@@ -19,6 +19,9 @@ const (
 type Output struct {
 	Overdue     *Run // End the process, because this work has not stopped (rule 13).
 	Stop, Start []*Run
+	Urgencies   []*Run // Their Urgency has changed.
+	Stalled     *Run   // Its term was lost because Step was not called for as long as Stall.
+	Stall       time.Duration
 	Send        []*pb.SessionRequest
 	Awaits      bool                // One of those needs an answer. See Patience.
 	Withdraw    *pb.WithdrawRequest // Make this call, and report with Drained.
@@ -33,24 +36,23 @@ func (m *Machine) Step(now Time) Output {
 	m.out.Wake = Never
 	m.stopAsPlanned(now)
 	for index, s := range m.slots {
+		m.expire(now, s)
 		// A term that would have to stop in a moment waits for the next renewal.
-		if s.run == nil && s.owned > s.givenUp && m.leftAt == 0 && m.hasTime(now) {
-			s.run = &Run{Slot: index, Term: s.owned, deadline: m.deadline, margin: m.margin}
+		if s.run == nil && s.owned > s.givenUp && m.leftAt == 0 && m.hasTime(now) && m.due(now, m.Backoff.until) {
+			s.suspended, m.Backoff.reason = nil, ""
+			s.run = &Run{Session: m.id, Slot: index, Term: s.owned, deadline: m.deadline, margin: m.margin}
 			m.running++
 			m.out.Start = append(m.out.Start, s.run)
 		}
-		if r := s.run; r != nil {
-			if m.due(now, r.deadline-r.margin) {
-				m.expire(now, r)
-			}
-			timeout := r.givenUpAt + cmp.Or(m.releaseTimeout, 10*time.Second)
-			if r.Cause != nil && m.due(now, min(timeout, max(r.exitAt(), r.graceEnd))) {
-				m.out.Overdue = r
-			}
+		if r := s.run; r != nil && r.Cause != nil {
+			m.superviseStop(now, r)
 		}
 	}
 	m.out.Left = m.leftAt != 0 && !m.drains && m.running == 0
-	if m.out.Left && m.id != nil {
+	if r := m.failed; r != nil && (m.slots[r.Slot].owned != r.Term || m.due(now, r.timeoutFrom+time.Second)) {
+		m.failed = nil
+	}
+	if m.out.Left && m.id != nil && m.failed == nil {
 		m.end(now, "the member has left", true)
 	}
 	switch {
@@ -73,7 +75,7 @@ func (m *Machine) Step(now Time) Output {
 		m.ask(&pb.SessionRequest{Kind: &pb.SessionRequest_Open{Open: proto.CloneOf(m.open)}})
 	}
 	out := m.out
-	m.out = Output{}
+	m.out, m.steppedAt = Output{}, now
 	return out
 }
 
@@ -130,8 +132,10 @@ func (m *Machine) sendHeartbeat(now Time) {
 	m.sent = append(m.sent[max(0, len(m.sent)-63):], heartbeat{m.sequence, now, m.roles.GetIndex()})
 	m.lastBeat = now
 	beat := &pb.Beat{SessionId: m.id, Sequence: m.sequence, ReportsServing: m.open.ReportsServing}
-	if now < m.failedUntil {
-		beat.Health, beat.Detail = pb.Health_HEALTH_FAILED, m.refusal
+	beat.Health, beat.Detail = m.Backoff.health(now)
+	if now < m.Backoff.until {
+		m.beatAt = min(m.beatAt, m.Backoff.until)
+		m.due(now, m.beatAt)
 	}
 	for _, s := range m.slots {
 		r := s.run
@@ -149,7 +153,7 @@ func (m *Machine) sendHeartbeat(now Time) {
 }
 
 func (m *Machine) sendReleases(now Time) {
-	if m.leftAt != 0 { // A release before Close could bring the slot back.
+	if m.leftAt != 0 && m.failed == nil { // A release before Close could bring a healthy member the slot back.
 		return
 	}
 	batches := map[Time]*pb.Released{}
