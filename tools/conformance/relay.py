@@ -244,6 +244,9 @@ class Relay:
             node.api = self.endpoints[listed]
 
     async def _hang_if_cut(self) -> None:
+        task = asyncio.current_task()
+        if task and task.cancelling():  # gRPC's read can end normally when it is cancelled.
+            raise asyncio.CancelledError
         if self.cut:
             await asyncio.Future()
 
