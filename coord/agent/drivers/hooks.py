@@ -51,7 +51,8 @@ class HookDriver:
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 if "://" in hook[0]:
-                    await _post(hook, context)
+                    if error := await _post(hook[0], context):
+                        raise error
                     return
                 result = await self._processes.call(
                     hook, context.environment(), spared=change != RoleChange.PROMOTE
@@ -84,24 +85,24 @@ def examine_restarts(program: Program, hooks: Hooks) -> list[Finding]:
     return [warning(message)]
 
 
-async def _post(hook: tuple[str, ...], context: RoleContext) -> None:
-    """Posts the context's environment variables as a JSON object. Raises Unavailable."""
+async def _post(url: str, context: RoleContext) -> Unavailable | None:
+    """Posts the context's environment variables as a JSON object. Returns the error, if any."""
     import aiohttp  # Takes a tenth of a second to import.
 
     try:
         async with (
             aiohttp.ClientSession() as http,
             http.post(
-                hook[0],
+                url,
                 data=json.dumps(context.environment()),
                 headers=JSON_HEADERS,
                 ssl=https_context(),
             ) as response,
         ):
             if response.status in SUCCESS_STATUSES:
-                return
+                return None
             failure, known = f"status {response.status}", response.status not in GATEWAY_STATUSES
     except (aiohttp.ClientError, ValueError) as error:
         failure = without_url(str(error)) or type(error).__name__
         known = isinstance(error, aiohttp.ClientConnectorError | aiohttp.InvalidURL)
-    raise (Refused if known else Unavailable)(f"{name_of(hook)}: {failure}")
+    return (Refused if known else Unavailable)(f"{name_of((url,))}: {failure}")
