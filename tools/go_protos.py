@@ -17,13 +17,14 @@ from coord.api.v1 import discovery_pb2, failsafe_pb2, member_pb2, types_pb2
 MODULE = Path(__file__).parents[1] / "sdk/go"
 OUTPUT = MODULE / "internal/pb/api.pb.go"
 API_PREFIX = ".coord.api.v1."
-CALLS = ("Session", "Withdraw", "Watch", "ListNodes")
+CALLS = ("Session", "Heartbeat", "Withdraw", "Watch", "ListNodes")
 ONLY_FIELDS = {
     "Beat": "session_id sequence health detail progress taken reports_serving",
     "FailsafeRoles": "",
     "Group": "name slots",
-    "NodeList": "ancestry",
-    "ResponseHeader": "cluster_id cluster_uid applied_index leader node_list receipt",
+    "HeartbeatRequest": "loss",
+    "HeartbeatResponse": "",
+    "ResponseHeader": "cluster_id cluster_uid node applied_index leader node_list receipt",
     "Roles": "session_id index owned failsafe slot_count release_timeout drain_timeout "
     "prepare_timeout request_timeout",
     "SessionRequest": "open beats released close handover",

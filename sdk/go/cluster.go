@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"coord.invalid/coord/internal/pb"
-	"coord.invalid/coord/internal/wire"
 )
 
 // identity names a cluster (rule 11). A zero field is not known yet.
@@ -122,7 +121,11 @@ func (c *Client) accept(endpoint string, header *pb.ResponseHeader) error {
 	c.cluster.identity = identity{seen.id, cmp.Or(own.uid, seen.uid), max(own.epoch, seen.epoch)}
 	c.cluster.goneAt = time.Time{}
 	if header.NodeList != nil {
-		if node, epoch, addresses := wire.Nodes(header); c.cluster.nodes.update(endpoint, node, epoch, addresses) {
+		addresses := map[string]string{}
+		for _, node := range header.NodeList.Nodes {
+			addresses[node.Name] = node.Api
+		}
+		if c.cluster.nodes.update(endpoint, header.Node, header.NodeList.Epoch, addresses) {
 			notify(c.listChanged)
 		}
 	}

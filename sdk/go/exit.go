@@ -7,12 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/types/known/emptypb"
-
 	"coord.invalid/coord/internal/children"
 	"coord.invalid/coord/internal/lease"
 	"coord.invalid/coord/internal/pb"
-	"coord.invalid/coord/internal/wire"
 )
 
 const exitStatus = 70
@@ -45,8 +42,11 @@ func (s *session) exit(run *lease.Run) {
 func (s *session) reportLoss(endpoint string, run *lease.Run, reason string) error {
 	ctx, cancel := context.WithTimeout(s.client.withCluster(s.client.alive), 10*time.Second)
 	defer cancel()
-	loss := wire.Loss(s.open.Group, s.open.Member, run.Session, &pb.SlotTerm{Slot: run.Slot, Term: run.Term}, reason)
+	loss := &pb.Loss{
+		Group: s.open.Group, Member: s.open.Member, SessionId: run.Session,
+		SlotTerm: &pb.SlotTerm{Slot: run.Slot, Term: run.Term}, Reason: reason,
+	}
 	return s.client.call(ctx, endpoint, func(ctx context.Context, conn *conn) error {
-		return conn.Invoke(ctx, memberService+"Heartbeat", loss, &emptypb.Empty{})
+		return conn.Invoke(ctx, memberService+"Heartbeat", &pb.HeartbeatRequest{Loss: loss}, &pb.HeartbeatResponse{})
 	})
 }

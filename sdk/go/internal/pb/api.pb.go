@@ -423,6 +423,86 @@ func (*SessionResponse_Closed) isSessionResponse_Kind() {}
 
 func (*SessionResponse_Redirect) isSessionResponse_Kind() {}
 
+type HeartbeatRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Loss          *Loss                  `protobuf:"bytes,10,opt,name=loss,proto3" json:"loss,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeartbeatRequest) Reset() {
+	*x = HeartbeatRequest{}
+	mi := &file_coord_gosdk_api_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeartbeatRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeartbeatRequest) ProtoMessage() {}
+
+func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_gosdk_api_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
+func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HeartbeatRequest) GetLoss() *Loss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
+type HeartbeatResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeartbeatResponse) Reset() {
+	*x = HeartbeatResponse{}
+	mi := &file_coord_gosdk_api_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeartbeatResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeartbeatResponse) ProtoMessage() {}
+
+func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_gosdk_api_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
+func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{3}
+}
+
 type WithdrawRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SessionId     []byte                 `protobuf:"bytes,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
@@ -434,7 +514,7 @@ type WithdrawRequest struct {
 
 func (x *WithdrawRequest) Reset() {
 	*x = WithdrawRequest{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[2]
+	mi := &file_coord_gosdk_api_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -446,7 +526,7 @@ func (x *WithdrawRequest) String() string {
 func (*WithdrawRequest) ProtoMessage() {}
 
 func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[2]
+	mi := &file_coord_gosdk_api_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -459,7 +539,7 @@ func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawRequest) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{2}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WithdrawRequest) GetSessionId() []byte {
@@ -494,7 +574,7 @@ type WithdrawResponse struct {
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[3]
+	mi := &file_coord_gosdk_api_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -506,7 +586,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[3]
+	mi := &file_coord_gosdk_api_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -519,7 +599,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{3}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WithdrawResponse) GetHeader() *ResponseHeader {
@@ -554,7 +634,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[4]
+	mi := &file_coord_gosdk_api_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -566,7 +646,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[4]
+	mi := &file_coord_gosdk_api_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -579,7 +659,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{4}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WatchRequest) GetGroup() string {
@@ -618,7 +698,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[5]
+	mi := &file_coord_gosdk_api_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -630,7 +710,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[5]
+	mi := &file_coord_gosdk_api_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -643,7 +723,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{5}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WatchResponse) GetHeader() *ResponseHeader {
@@ -704,7 +784,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[6]
+	mi := &file_coord_gosdk_api_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +796,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[6]
+	mi := &file_coord_gosdk_api_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +809,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{6}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListNodesRequest) GetRenewedCertificate() []byte {
@@ -748,7 +828,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[7]
+	mi := &file_coord_gosdk_api_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +840,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[7]
+	mi := &file_coord_gosdk_api_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +853,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{7}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListNodesResponse) GetHeader() *ResponseHeader {
@@ -815,7 +895,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[8]
+	mi := &file_coord_gosdk_api_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +907,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[8]
+	mi := &file_coord_gosdk_api_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +920,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{8}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Open) GetGroup() string {
@@ -1021,7 +1101,7 @@ type Beats struct {
 
 func (x *Beats) Reset() {
 	*x = Beats{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[9]
+	mi := &file_coord_gosdk_api_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1113,7 @@ func (x *Beats) String() string {
 func (*Beats) ProtoMessage() {}
 
 func (x *Beats) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[9]
+	mi := &file_coord_gosdk_api_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1126,7 @@ func (x *Beats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beats.ProtoReflect.Descriptor instead.
 func (*Beats) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{9}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Beats) GetBeats() []*Beat {
@@ -1075,7 +1155,7 @@ type Released struct {
 
 func (x *Released) Reset() {
 	*x = Released{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[10]
+	mi := &file_coord_gosdk_api_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1167,7 @@ func (x *Released) String() string {
 func (*Released) ProtoMessage() {}
 
 func (x *Released) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[10]
+	mi := &file_coord_gosdk_api_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1180,7 @@ func (x *Released) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Released.ProtoReflect.Descriptor instead.
 func (*Released) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{10}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Released) GetSessionId() []byte {
@@ -1140,7 +1220,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[11]
+	mi := &file_coord_gosdk_api_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1232,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[11]
+	mi := &file_coord_gosdk_api_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1245,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{11}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Close) GetSessionId() []byte {
@@ -1187,7 +1267,7 @@ type Handover struct {
 
 func (x *Handover) Reset() {
 	*x = Handover{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[12]
+	mi := &file_coord_gosdk_api_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1279,7 @@ func (x *Handover) String() string {
 func (*Handover) ProtoMessage() {}
 
 func (x *Handover) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[12]
+	mi := &file_coord_gosdk_api_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1292,7 @@ func (x *Handover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Handover.ProtoReflect.Descriptor instead.
 func (*Handover) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{12}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Handover) GetSessionId() []byte {
@@ -1246,6 +1326,7 @@ func (x *Handover) GetPrepared() bool {
 type ResponseHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	AppliedIndex  uint64                 `protobuf:"varint,3,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	Leader        string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	NodeList      *NodeList              `protobuf:"bytes,6,opt,name=node_list,json=nodeList,proto3" json:"node_list,omitempty"`
@@ -1257,7 +1338,7 @@ type ResponseHeader struct {
 
 func (x *ResponseHeader) Reset() {
 	*x = ResponseHeader{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[13]
+	mi := &file_coord_gosdk_api_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1350,7 @@ func (x *ResponseHeader) String() string {
 func (*ResponseHeader) ProtoMessage() {}
 
 func (x *ResponseHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[13]
+	mi := &file_coord_gosdk_api_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,12 +1363,19 @@ func (x *ResponseHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResponseHeader.ProtoReflect.Descriptor instead.
 func (*ResponseHeader) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{13}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ResponseHeader) GetClusterId() string {
 	if x != nil {
 		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ResponseHeader) GetNode() string {
+	if x != nil {
+		return x.Node
 	}
 	return ""
 }
@@ -1345,7 +1433,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[14]
+	mi := &file_coord_gosdk_api_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1445,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[14]
+	mi := &file_coord_gosdk_api_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1458,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{14}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Opened) GetGroup() string {
@@ -1457,7 +1545,7 @@ type OpenFailed struct {
 
 func (x *OpenFailed) Reset() {
 	*x = OpenFailed{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[15]
+	mi := &file_coord_gosdk_api_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1557,7 @@ func (x *OpenFailed) String() string {
 func (*OpenFailed) ProtoMessage() {}
 
 func (x *OpenFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[15]
+	mi := &file_coord_gosdk_api_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1570,7 @@ func (x *OpenFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenFailed.ProtoReflect.Descriptor instead.
 func (*OpenFailed) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{15}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OpenFailed) GetGroup() string {
@@ -1539,7 +1627,7 @@ type Acks struct {
 
 func (x *Acks) Reset() {
 	*x = Acks{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[16]
+	mi := &file_coord_gosdk_api_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1639,7 @@ func (x *Acks) String() string {
 func (*Acks) ProtoMessage() {}
 
 func (x *Acks) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[16]
+	mi := &file_coord_gosdk_api_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1652,7 @@ func (x *Acks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acks.ProtoReflect.Descriptor instead.
 func (*Acks) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{16}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Acks) GetAcks() []*Ack {
@@ -1612,7 +1700,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[17]
+	mi := &file_coord_gosdk_api_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1712,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[17]
+	mi := &file_coord_gosdk_api_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1725,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{17}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Roles) GetSessionId() []byte {
@@ -1715,7 +1803,7 @@ type ReleaseRequested struct {
 
 func (x *ReleaseRequested) Reset() {
 	*x = ReleaseRequested{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[18]
+	mi := &file_coord_gosdk_api_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1815,7 @@ func (x *ReleaseRequested) String() string {
 func (*ReleaseRequested) ProtoMessage() {}
 
 func (x *ReleaseRequested) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[18]
+	mi := &file_coord_gosdk_api_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1828,7 @@ func (x *ReleaseRequested) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequested.ProtoReflect.Descriptor instead.
 func (*ReleaseRequested) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{18}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReleaseRequested) GetSessionId() []byte {
@@ -1782,7 +1870,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[19]
+	mi := &file_coord_gosdk_api_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1882,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[19]
+	mi := &file_coord_gosdk_api_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1895,7 @@ func (x *Closed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closed.ProtoReflect.Descriptor instead.
 func (*Closed) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{19}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Closed) GetSessionId() []byte {
@@ -1840,7 +1928,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[20]
+	mi := &file_coord_gosdk_api_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1852,7 +1940,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[20]
+	mi := &file_coord_gosdk_api_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1865,7 +1953,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{20}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Redirect) GetEndpoints() []string {
@@ -1873,6 +1961,82 @@ func (x *Redirect) GetEndpoints() []string {
 		return x.Endpoints
 	}
 	return nil
+}
+
+type Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Member        string                 `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
+	SessionId     []byte                 `protobuf:"bytes,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	SlotTerm      *SlotTerm              `protobuf:"bytes,4,opt,name=slot_term,json=slotTerm,proto3" json:"slot_term,omitempty"`
+	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_coord_gosdk_api_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_gosdk_api_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Loss) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *Loss) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *Loss) GetSessionId() []byte {
+	if x != nil {
+		return x.SessionId
+	}
+	return nil
+}
+
+func (x *Loss) GetSlotTerm() *SlotTerm {
+	if x != nil {
+		return x.SlotTerm
+	}
+	return nil
+}
+
+func (x *Loss) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 type Group struct {
@@ -1885,7 +2049,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[21]
+	mi := &file_coord_gosdk_api_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2061,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[21]
+	mi := &file_coord_gosdk_api_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2074,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{21}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Group) GetName() string {
@@ -1942,7 +2106,7 @@ type Beat struct {
 
 func (x *Beat) Reset() {
 	*x = Beat{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[22]
+	mi := &file_coord_gosdk_api_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2118,7 @@ func (x *Beat) String() string {
 func (*Beat) ProtoMessage() {}
 
 func (x *Beat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[22]
+	mi := &file_coord_gosdk_api_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2131,7 @@ func (x *Beat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beat.ProtoReflect.Descriptor instead.
 func (*Beat) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{22}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Beat) GetSessionId() []byte {
@@ -2029,7 +2193,7 @@ type SlotTerm struct {
 
 func (x *SlotTerm) Reset() {
 	*x = SlotTerm{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[23]
+	mi := &file_coord_gosdk_api_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2205,7 @@ func (x *SlotTerm) String() string {
 func (*SlotTerm) ProtoMessage() {}
 
 func (x *SlotTerm) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[23]
+	mi := &file_coord_gosdk_api_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2218,7 @@ func (x *SlotTerm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotTerm.ProtoReflect.Descriptor instead.
 func (*SlotTerm) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{23}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SlotTerm) GetSlot() uint32 {
@@ -2073,6 +2237,8 @@ func (x *SlotTerm) GetTerm() uint64 {
 
 type NodeList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Nodes         []*NodeAddress         `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Ancestry      *Ancestry              `protobuf:"bytes,3,opt,name=ancestry,proto3" json:"ancestry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2080,7 +2246,7 @@ type NodeList struct {
 
 func (x *NodeList) Reset() {
 	*x = NodeList{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[24]
+	mi := &file_coord_gosdk_api_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2258,7 @@ func (x *NodeList) String() string {
 func (*NodeList) ProtoMessage() {}
 
 func (x *NodeList) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[24]
+	mi := &file_coord_gosdk_api_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2105,7 +2271,21 @@ func (x *NodeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeList.ProtoReflect.Descriptor instead.
 func (*NodeList) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{24}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *NodeList) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *NodeList) GetNodes() []*NodeAddress {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
 }
 
 func (x *NodeList) GetAncestry() *Ancestry {
@@ -2125,7 +2305,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[25]
+	mi := &file_coord_gosdk_api_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2137,7 +2317,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[25]
+	mi := &file_coord_gosdk_api_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2150,7 +2330,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{25}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Ack) GetSessionId() []byte {
@@ -2175,7 +2355,7 @@ type FailsafeRoles struct {
 
 func (x *FailsafeRoles) Reset() {
 	*x = FailsafeRoles{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[26]
+	mi := &file_coord_gosdk_api_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2367,7 @@ func (x *FailsafeRoles) String() string {
 func (*FailsafeRoles) ProtoMessage() {}
 
 func (x *FailsafeRoles) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[26]
+	mi := &file_coord_gosdk_api_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2380,7 @@ func (x *FailsafeRoles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailsafeRoles.ProtoReflect.Descriptor instead.
 func (*FailsafeRoles) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{26}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{29}
 }
 
 type Slot struct {
@@ -2217,7 +2397,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[27]
+	mi := &file_coord_gosdk_api_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2409,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[27]
+	mi := &file_coord_gosdk_api_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2422,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{27}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Slot) GetIndex() uint32 {
@@ -2287,6 +2467,58 @@ func (x *Slot) GetState() string {
 	return ""
 }
 
+type NodeAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Api           string                 `protobuf:"bytes,2,opt,name=api,proto3" json:"api,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeAddress) Reset() {
+	*x = NodeAddress{}
+	mi := &file_coord_gosdk_api_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeAddress) ProtoMessage() {}
+
+func (x *NodeAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_gosdk_api_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
+func (*NodeAddress) Descriptor() ([]byte, []int) {
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *NodeAddress) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NodeAddress) GetApi() string {
+	if x != nil {
+		return x.Api
+	}
+	return ""
+}
+
 type Ancestry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RestoreEpoch  uint64                 `protobuf:"varint,1,opt,name=restore_epoch,json=restoreEpoch,proto3" json:"restore_epoch,omitempty"`
@@ -2297,7 +2529,7 @@ type Ancestry struct {
 
 func (x *Ancestry) Reset() {
 	*x = Ancestry{}
-	mi := &file_coord_gosdk_api_proto_msgTypes[28]
+	mi := &file_coord_gosdk_api_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2541,7 @@ func (x *Ancestry) String() string {
 func (*Ancestry) ProtoMessage() {}
 
 func (x *Ancestry) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_gosdk_api_proto_msgTypes[28]
+	mi := &file_coord_gosdk_api_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2554,7 @@ func (x *Ancestry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ancestry.ProtoReflect.Descriptor instead.
 func (*Ancestry) Descriptor() ([]byte, []int) {
-	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{28}
+	return file_coord_gosdk_api_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Ancestry) GetRestoreEpoch() uint64 {
@@ -2360,7 +2592,11 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\x11release_requested\x18\x06 \x01(\v2\x1d.coord.gosdk.ReleaseRequestedH\x00\x12%\n" +
 	"\x06closed\x18\a \x01(\v2\x13.coord.gosdk.ClosedH\x00\x12)\n" +
 	"\bredirect\x18\b \x01(\v2\x15.coord.gosdk.RedirectH\x00B\x06\n" +
-	"\x04kind\"E\n" +
+	"\x04kind\"3\n" +
+	"\x10HeartbeatRequest\x12\x1f\n" +
+	"\x04loss\x18\n" +
+	" \x01(\v2\x11.coord.gosdk.Loss\"\x13\n" +
+	"\x11HeartbeatResponse\"E\n" +
 	"\x0fWithdrawRequest\x12\x12\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\f\x12\f\n" +
@@ -2436,10 +2672,11 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"session_id\x18\x01 \x01(\f\x12\f\n" +
 	"\x04term\x18\x02 \x01(\x04\x12\x0f\n" +
 	"\aleaving\x18\x03 \x01(\b\x12\x10\n" +
-	"\bprepared\x18\x04 \x01(\b\"\x9b\x01\n" +
+	"\bprepared\x18\x04 \x01(\b\"\xa9\x01\n" +
 	"\x0eResponseHeader\x12\x12\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\t\x12\x15\n" +
+	"cluster_id\x18\x01 \x01(\t\x12\f\n" +
+	"\x04node\x18\x02 \x01(\t\x12\x15\n" +
 	"\rapplied_index\x18\x03 \x01(\x04\x12\x0e\n" +
 	"\x06leader\x18\x05 \x01(\t\x12(\n" +
 	"\tnode_list\x18\x06 \x01(\v2\x15.coord.gosdk.NodeList\x12\x13\n" +
@@ -2499,7 +2736,14 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\x05cause\x18\x02 \x01(\t\x12\x0e\n" +
 	"\x06reason\x18\x03 \x01(\t\"\x1d\n" +
 	"\bRedirect\x12\x11\n" +
-	"\tendpoints\x18\x01 \x03(\t\"7\n" +
+	"\tendpoints\x18\x01 \x03(\t\"s\n" +
+	"\x04Loss\x12\r\n" +
+	"\x05group\x18\x01 \x01(\t\x12\x0e\n" +
+	"\x06member\x18\x02 \x01(\t\x12\x12\n" +
+	"\n" +
+	"session_id\x18\x03 \x01(\f\x12(\n" +
+	"\tslot_term\x18\x04 \x01(\v2\x15.coord.gosdk.SlotTerm\x12\x0e\n" +
+	"\x06reason\x18\x05 \x01(\t\"7\n" +
 	"\x05Group\x12\f\n" +
 	"\x04name\x18\x01 \x01(\t\x12 \n" +
 	"\x05slots\x18\x04 \x03(\v2\x11.coord.gosdk.Slot\"\xc4\x01\n" +
@@ -2516,8 +2760,10 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\t_progress\"&\n" +
 	"\bSlotTerm\x12\f\n" +
 	"\x04slot\x18\x01 \x01(\r\x12\f\n" +
-	"\x04term\x18\x02 \x01(\x04\"3\n" +
-	"\bNodeList\x12'\n" +
+	"\x04term\x18\x02 \x01(\x04\"k\n" +
+	"\bNodeList\x12\r\n" +
+	"\x05epoch\x18\x01 \x01(\x04\x12'\n" +
+	"\x05nodes\x18\x02 \x03(\v2\x18.coord.gosdk.NodeAddress\x12'\n" +
 	"\bancestry\x18\x03 \x01(\v2\x15.coord.gosdk.Ancestry\"+\n" +
 	"\x03Ack\x12\x12\n" +
 	"\n" +
@@ -2531,7 +2777,10 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\rowner_address\x18\x04 \x01(\t\x12\x11\n" +
 	"\tmoving_to\x18\x06 \x01(\t\x12\r\n" +
 	"\x05state\x18\n" +
-	" \x01(\t\"4\n" +
+	" \x01(\t\"(\n" +
+	"\vNodeAddress\x12\f\n" +
+	"\x04name\x18\x01 \x01(\t\x12\v\n" +
+	"\x03api\x18\x02 \x01(\t\"4\n" +
 	"\bAncestry\x12\x15\n" +
 	"\rrestore_epoch\x18\x01 \x01(\x04\x12\x11\n" +
 	"\tancestors\x18\x02 \x03(\t*P\n" +
@@ -2558,92 +2807,99 @@ func file_coord_gosdk_api_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_gosdk_api_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_coord_gosdk_api_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_coord_gosdk_api_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_coord_gosdk_api_proto_goTypes = []any{
 	(LockMode)(0),               // 0: coord.gosdk.LockMode
 	(Health)(0),                 // 1: coord.gosdk.Health
 	(*SessionRequest)(nil),      // 2: coord.gosdk.SessionRequest
 	(*SessionResponse)(nil),     // 3: coord.gosdk.SessionResponse
-	(*WithdrawRequest)(nil),     // 4: coord.gosdk.WithdrawRequest
-	(*WithdrawResponse)(nil),    // 5: coord.gosdk.WithdrawResponse
-	(*WatchRequest)(nil),        // 6: coord.gosdk.WatchRequest
-	(*WatchResponse)(nil),       // 7: coord.gosdk.WatchResponse
-	(*ListNodesRequest)(nil),    // 8: coord.gosdk.ListNodesRequest
-	(*ListNodesResponse)(nil),   // 9: coord.gosdk.ListNodesResponse
-	(*Open)(nil),                // 10: coord.gosdk.Open
-	(*Beats)(nil),               // 11: coord.gosdk.Beats
-	(*Released)(nil),            // 12: coord.gosdk.Released
-	(*Close)(nil),               // 13: coord.gosdk.Close
-	(*Handover)(nil),            // 14: coord.gosdk.Handover
-	(*ResponseHeader)(nil),      // 15: coord.gosdk.ResponseHeader
-	(*Opened)(nil),              // 16: coord.gosdk.Opened
-	(*OpenFailed)(nil),          // 17: coord.gosdk.OpenFailed
-	(*Acks)(nil),                // 18: coord.gosdk.Acks
-	(*Roles)(nil),               // 19: coord.gosdk.Roles
-	(*ReleaseRequested)(nil),    // 20: coord.gosdk.ReleaseRequested
-	(*Closed)(nil),              // 21: coord.gosdk.Closed
-	(*Redirect)(nil),            // 22: coord.gosdk.Redirect
-	(*Group)(nil),               // 23: coord.gosdk.Group
-	(*Beat)(nil),                // 24: coord.gosdk.Beat
-	(*SlotTerm)(nil),            // 25: coord.gosdk.SlotTerm
-	(*NodeList)(nil),            // 26: coord.gosdk.NodeList
-	(*Ack)(nil),                 // 27: coord.gosdk.Ack
-	(*FailsafeRoles)(nil),       // 28: coord.gosdk.FailsafeRoles
-	(*Slot)(nil),                // 29: coord.gosdk.Slot
-	(*Ancestry)(nil),            // 30: coord.gosdk.Ancestry
-	nil,                         // 31: coord.gosdk.Open.LabelsEntry
-	nil,                         // 32: coord.gosdk.OpenFailed.MetadataEntry
-	(*durationpb.Duration)(nil), // 33: google.protobuf.Duration
+	(*HeartbeatRequest)(nil),    // 4: coord.gosdk.HeartbeatRequest
+	(*HeartbeatResponse)(nil),   // 5: coord.gosdk.HeartbeatResponse
+	(*WithdrawRequest)(nil),     // 6: coord.gosdk.WithdrawRequest
+	(*WithdrawResponse)(nil),    // 7: coord.gosdk.WithdrawResponse
+	(*WatchRequest)(nil),        // 8: coord.gosdk.WatchRequest
+	(*WatchResponse)(nil),       // 9: coord.gosdk.WatchResponse
+	(*ListNodesRequest)(nil),    // 10: coord.gosdk.ListNodesRequest
+	(*ListNodesResponse)(nil),   // 11: coord.gosdk.ListNodesResponse
+	(*Open)(nil),                // 12: coord.gosdk.Open
+	(*Beats)(nil),               // 13: coord.gosdk.Beats
+	(*Released)(nil),            // 14: coord.gosdk.Released
+	(*Close)(nil),               // 15: coord.gosdk.Close
+	(*Handover)(nil),            // 16: coord.gosdk.Handover
+	(*ResponseHeader)(nil),      // 17: coord.gosdk.ResponseHeader
+	(*Opened)(nil),              // 18: coord.gosdk.Opened
+	(*OpenFailed)(nil),          // 19: coord.gosdk.OpenFailed
+	(*Acks)(nil),                // 20: coord.gosdk.Acks
+	(*Roles)(nil),               // 21: coord.gosdk.Roles
+	(*ReleaseRequested)(nil),    // 22: coord.gosdk.ReleaseRequested
+	(*Closed)(nil),              // 23: coord.gosdk.Closed
+	(*Redirect)(nil),            // 24: coord.gosdk.Redirect
+	(*Loss)(nil),                // 25: coord.gosdk.Loss
+	(*Group)(nil),               // 26: coord.gosdk.Group
+	(*Beat)(nil),                // 27: coord.gosdk.Beat
+	(*SlotTerm)(nil),            // 28: coord.gosdk.SlotTerm
+	(*NodeList)(nil),            // 29: coord.gosdk.NodeList
+	(*Ack)(nil),                 // 30: coord.gosdk.Ack
+	(*FailsafeRoles)(nil),       // 31: coord.gosdk.FailsafeRoles
+	(*Slot)(nil),                // 32: coord.gosdk.Slot
+	(*NodeAddress)(nil),         // 33: coord.gosdk.NodeAddress
+	(*Ancestry)(nil),            // 34: coord.gosdk.Ancestry
+	nil,                         // 35: coord.gosdk.Open.LabelsEntry
+	nil,                         // 36: coord.gosdk.OpenFailed.MetadataEntry
+	(*durationpb.Duration)(nil), // 37: google.protobuf.Duration
 }
 var file_coord_gosdk_api_proto_depIdxs = []int32{
-	10, // 0: coord.gosdk.SessionRequest.open:type_name -> coord.gosdk.Open
-	11, // 1: coord.gosdk.SessionRequest.beats:type_name -> coord.gosdk.Beats
-	12, // 2: coord.gosdk.SessionRequest.released:type_name -> coord.gosdk.Released
-	13, // 3: coord.gosdk.SessionRequest.close:type_name -> coord.gosdk.Close
-	14, // 4: coord.gosdk.SessionRequest.handover:type_name -> coord.gosdk.Handover
-	15, // 5: coord.gosdk.SessionResponse.header:type_name -> coord.gosdk.ResponseHeader
-	16, // 6: coord.gosdk.SessionResponse.opened:type_name -> coord.gosdk.Opened
-	17, // 7: coord.gosdk.SessionResponse.open_failed:type_name -> coord.gosdk.OpenFailed
-	18, // 8: coord.gosdk.SessionResponse.acks:type_name -> coord.gosdk.Acks
-	19, // 9: coord.gosdk.SessionResponse.roles:type_name -> coord.gosdk.Roles
-	20, // 10: coord.gosdk.SessionResponse.release_requested:type_name -> coord.gosdk.ReleaseRequested
-	21, // 11: coord.gosdk.SessionResponse.closed:type_name -> coord.gosdk.Closed
-	22, // 12: coord.gosdk.SessionResponse.redirect:type_name -> coord.gosdk.Redirect
-	15, // 13: coord.gosdk.WithdrawResponse.header:type_name -> coord.gosdk.ResponseHeader
-	15, // 14: coord.gosdk.WatchResponse.header:type_name -> coord.gosdk.ResponseHeader
-	23, // 15: coord.gosdk.WatchResponse.groups:type_name -> coord.gosdk.Group
-	33, // 16: coord.gosdk.WatchResponse.progress_interval:type_name -> google.protobuf.Duration
-	15, // 17: coord.gosdk.ListNodesResponse.header:type_name -> coord.gosdk.ResponseHeader
-	31, // 18: coord.gosdk.Open.labels:type_name -> coord.gosdk.Open.LabelsEntry
-	0,  // 19: coord.gosdk.Open.lock:type_name -> coord.gosdk.LockMode
-	33, // 20: coord.gosdk.Open.min_hold:type_name -> google.protobuf.Duration
-	33, // 21: coord.gosdk.Open.lease:type_name -> google.protobuf.Duration
-	24, // 22: coord.gosdk.Beats.beats:type_name -> coord.gosdk.Beat
-	25, // 23: coord.gosdk.Released.slot_terms:type_name -> coord.gosdk.SlotTerm
-	33, // 24: coord.gosdk.Released.unrenewed_for:type_name -> google.protobuf.Duration
-	26, // 25: coord.gosdk.ResponseHeader.node_list:type_name -> coord.gosdk.NodeList
-	33, // 26: coord.gosdk.Opened.lease:type_name -> google.protobuf.Duration
-	33, // 27: coord.gosdk.Opened.heartbeat:type_name -> google.protobuf.Duration
-	32, // 28: coord.gosdk.OpenFailed.metadata:type_name -> coord.gosdk.OpenFailed.MetadataEntry
-	27, // 29: coord.gosdk.Acks.acks:type_name -> coord.gosdk.Ack
-	33, // 30: coord.gosdk.Acks.election_reserve:type_name -> google.protobuf.Duration
-	25, // 31: coord.gosdk.Roles.owned:type_name -> coord.gosdk.SlotTerm
-	28, // 32: coord.gosdk.Roles.failsafe:type_name -> coord.gosdk.FailsafeRoles
-	33, // 33: coord.gosdk.Roles.release_timeout:type_name -> google.protobuf.Duration
-	33, // 34: coord.gosdk.Roles.drain_timeout:type_name -> google.protobuf.Duration
-	33, // 35: coord.gosdk.Roles.prepare_timeout:type_name -> google.protobuf.Duration
-	33, // 36: coord.gosdk.Roles.request_timeout:type_name -> google.protobuf.Duration
-	25, // 37: coord.gosdk.ReleaseRequested.slot_term:type_name -> coord.gosdk.SlotTerm
-	33, // 38: coord.gosdk.ReleaseRequested.timeout:type_name -> google.protobuf.Duration
-	29, // 39: coord.gosdk.Group.slots:type_name -> coord.gosdk.Slot
-	1,  // 40: coord.gosdk.Beat.health:type_name -> coord.gosdk.Health
-	25, // 41: coord.gosdk.Beat.taken:type_name -> coord.gosdk.SlotTerm
-	30, // 42: coord.gosdk.NodeList.ancestry:type_name -> coord.gosdk.Ancestry
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	12, // 0: coord.gosdk.SessionRequest.open:type_name -> coord.gosdk.Open
+	13, // 1: coord.gosdk.SessionRequest.beats:type_name -> coord.gosdk.Beats
+	14, // 2: coord.gosdk.SessionRequest.released:type_name -> coord.gosdk.Released
+	15, // 3: coord.gosdk.SessionRequest.close:type_name -> coord.gosdk.Close
+	16, // 4: coord.gosdk.SessionRequest.handover:type_name -> coord.gosdk.Handover
+	17, // 5: coord.gosdk.SessionResponse.header:type_name -> coord.gosdk.ResponseHeader
+	18, // 6: coord.gosdk.SessionResponse.opened:type_name -> coord.gosdk.Opened
+	19, // 7: coord.gosdk.SessionResponse.open_failed:type_name -> coord.gosdk.OpenFailed
+	20, // 8: coord.gosdk.SessionResponse.acks:type_name -> coord.gosdk.Acks
+	21, // 9: coord.gosdk.SessionResponse.roles:type_name -> coord.gosdk.Roles
+	22, // 10: coord.gosdk.SessionResponse.release_requested:type_name -> coord.gosdk.ReleaseRequested
+	23, // 11: coord.gosdk.SessionResponse.closed:type_name -> coord.gosdk.Closed
+	24, // 12: coord.gosdk.SessionResponse.redirect:type_name -> coord.gosdk.Redirect
+	25, // 13: coord.gosdk.HeartbeatRequest.loss:type_name -> coord.gosdk.Loss
+	17, // 14: coord.gosdk.WithdrawResponse.header:type_name -> coord.gosdk.ResponseHeader
+	17, // 15: coord.gosdk.WatchResponse.header:type_name -> coord.gosdk.ResponseHeader
+	26, // 16: coord.gosdk.WatchResponse.groups:type_name -> coord.gosdk.Group
+	37, // 17: coord.gosdk.WatchResponse.progress_interval:type_name -> google.protobuf.Duration
+	17, // 18: coord.gosdk.ListNodesResponse.header:type_name -> coord.gosdk.ResponseHeader
+	35, // 19: coord.gosdk.Open.labels:type_name -> coord.gosdk.Open.LabelsEntry
+	0,  // 20: coord.gosdk.Open.lock:type_name -> coord.gosdk.LockMode
+	37, // 21: coord.gosdk.Open.min_hold:type_name -> google.protobuf.Duration
+	37, // 22: coord.gosdk.Open.lease:type_name -> google.protobuf.Duration
+	27, // 23: coord.gosdk.Beats.beats:type_name -> coord.gosdk.Beat
+	28, // 24: coord.gosdk.Released.slot_terms:type_name -> coord.gosdk.SlotTerm
+	37, // 25: coord.gosdk.Released.unrenewed_for:type_name -> google.protobuf.Duration
+	29, // 26: coord.gosdk.ResponseHeader.node_list:type_name -> coord.gosdk.NodeList
+	37, // 27: coord.gosdk.Opened.lease:type_name -> google.protobuf.Duration
+	37, // 28: coord.gosdk.Opened.heartbeat:type_name -> google.protobuf.Duration
+	36, // 29: coord.gosdk.OpenFailed.metadata:type_name -> coord.gosdk.OpenFailed.MetadataEntry
+	30, // 30: coord.gosdk.Acks.acks:type_name -> coord.gosdk.Ack
+	37, // 31: coord.gosdk.Acks.election_reserve:type_name -> google.protobuf.Duration
+	28, // 32: coord.gosdk.Roles.owned:type_name -> coord.gosdk.SlotTerm
+	31, // 33: coord.gosdk.Roles.failsafe:type_name -> coord.gosdk.FailsafeRoles
+	37, // 34: coord.gosdk.Roles.release_timeout:type_name -> google.protobuf.Duration
+	37, // 35: coord.gosdk.Roles.drain_timeout:type_name -> google.protobuf.Duration
+	37, // 36: coord.gosdk.Roles.prepare_timeout:type_name -> google.protobuf.Duration
+	37, // 37: coord.gosdk.Roles.request_timeout:type_name -> google.protobuf.Duration
+	28, // 38: coord.gosdk.ReleaseRequested.slot_term:type_name -> coord.gosdk.SlotTerm
+	37, // 39: coord.gosdk.ReleaseRequested.timeout:type_name -> google.protobuf.Duration
+	28, // 40: coord.gosdk.Loss.slot_term:type_name -> coord.gosdk.SlotTerm
+	32, // 41: coord.gosdk.Group.slots:type_name -> coord.gosdk.Slot
+	1,  // 42: coord.gosdk.Beat.health:type_name -> coord.gosdk.Health
+	28, // 43: coord.gosdk.Beat.taken:type_name -> coord.gosdk.SlotTerm
+	33, // 44: coord.gosdk.NodeList.nodes:type_name -> coord.gosdk.NodeAddress
+	34, // 45: coord.gosdk.NodeList.ancestry:type_name -> coord.gosdk.Ancestry
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_coord_gosdk_api_proto_init() }
@@ -2667,14 +2923,14 @@ func file_coord_gosdk_api_proto_init() {
 		(*SessionResponse_Closed)(nil),
 		(*SessionResponse_Redirect)(nil),
 	}
-	file_coord_gosdk_api_proto_msgTypes[22].OneofWrappers = []any{}
+	file_coord_gosdk_api_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_gosdk_api_proto_rawDesc), len(file_coord_gosdk_api_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
