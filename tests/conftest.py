@@ -84,6 +84,7 @@ def _closed_lock_connections():
     """A lock's connection would stay open for a minute, and warn that its TLS files are gone."""
     yield
     connections.before_fork()
+    connections.forget_clusters()  # A later test's cluster may get the same ports.
 
 
 @pytest.fixture
