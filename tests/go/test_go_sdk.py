@@ -26,7 +26,7 @@ from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("go")]
 
-EVENTS = Path(__file__).with_name("events")
+EVENTS = Path(__file__).parents[1] / "support/sdk_events"
 GROUP = '[[group]]\nname = "payments"\n'
 LONG_LEASE = '[timing]\nlease_default = "20s"\n'
 
