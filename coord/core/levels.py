@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
-FEATURE_LEVEL = 13
+FEATURE_LEVEL = 14
 """The highest level that this version supports."""
 
 ALWAYS = 0
@@ -63,6 +63,8 @@ MANY_HOLDS_LEVEL = 12
 """Minimum holds have limits of their own."""
 LOCK_LEASE_LEVEL = 13
 """A lock can choose its lease in a temporary group."""
+VOUCHING_LEVEL = 14
+"""Nodes vouch for heartbeats, and an expiry needs their consent."""
 
 LaterValues = Mapping[int, Callable[[Any], bool]]
 """For each level that gave a field further values, the test for those values."""

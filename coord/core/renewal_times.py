@@ -42,6 +42,15 @@ class RenewalTimes:
         self.latest: dict[Handle, WallMs] = {}
         self.gaps: dict[Handle, tuple[Gap, ...]] = {}
         """Oldest first."""
+        self._vouched: set[Handle] = set()
+        """Sessions whose `latest` is from vouching. The log's renewals are older for a while."""
+
+    def vouched(self, state: State, handles: Iterable[Handle], at_ms: WallMs) -> None:
+        """A gap in the log is no outage if this node has vouched for heartbeats in it."""
+        known = tuple(handle for handle in handles if handle in state.sessions)
+        self._vouched.difference_update(known)
+        self._renewed(state, Renew(handles=known, at_ms=at_ms))
+        self._vouched.update(known)
 
     def applied(self, state: State, command: Command, events: Iterable[Event]) -> None:
         if isinstance(command, Renew):
@@ -53,6 +62,7 @@ class RenewalTimes:
             elif isinstance(event, Ended):
                 self.latest.pop(event.session.handle, None)
                 self.gaps.pop(event.session.handle, None)
+                self._vouched.discard(event.session.handle)
 
     def _renewed(self, state: State, command: Renew) -> None:
         latest, at_ms = self.latest, command.at_ms
@@ -60,6 +70,10 @@ class RenewalTimes:
             if session is None or session.refused:
                 continue
             handle = session.handle
+            if handle in self._vouched:
+                if 0 <= latest[handle] - at_ms <= state.settings.lease_max_ms:
+                    continue
+                self._vouched.remove(handle)
             before_ms, latest[handle] = latest.get(handle, UNKNOWN), at_ms
             if at_ms and abs(at_ms - before_ms) >= shortest_gap_ms(session):
                 self.gaps[handle] = (*self.gaps.get(handle, ()), Gap(before_ms, at_ms))[-GAPS_KEPT:]

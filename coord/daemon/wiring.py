@@ -326,6 +326,7 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
         cluster_uid=parts.rng.token(8).hex(),
         receipt_key=parts.rng.token(KEY_BYTES),
         addresses={node.name: node.api for node in config.nodes},
+        incarnation=peers.hello.incarnation,
     )
     coordinator = Coordinator(
         replica=replica,

@@ -19,6 +19,7 @@ from math import inf
 from typing import NamedTuple, Protocol
 
 from coord.core.ids import LogIndex, NodeName
+from coord.core.nodes import Roster
 from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
 
@@ -159,6 +160,11 @@ class EngineStatus:
     disk: DiskGrade = DiskGrade.HEALTHY
     sync_running_ms: int = 0
     """How long the unfinished sync of the journal has taken; 0 if there is none."""
+    awaited_disks: tuple[NodeName, ...] = ()
+    """A majority answers, but commits wait for the slow disks of these nodes. The node adds this
+    field and the next; the engine does not know them."""
+    knows_primaries: bool = False
+    """There are `awaited_disks`, and no node has applied a change of owners that this one lacks."""
 
     @property
     def stalled(self) -> bool:
@@ -167,8 +173,8 @@ class EngineStatus:
 
     @property
     def is_current(self) -> bool:
-        """The node applies what a majority commits."""
-        return self.quorum and not self.stalled
+        """The node applies what a majority commits, or waits for disks together with it."""
+        return self.knows_primaries or (self.quorum and not self.stalled)
 
 
 class Engine(Protocol):
@@ -238,6 +244,11 @@ class Engine(Protocol):
         ...
 
     def status(self) -> EngineStatus: ...
+
+    @property
+    def roster(self) -> tuple[Roster, LogIndex]:
+        """The newest configuration in the log, committed or not, and its index."""
+        ...
 
     def log_tail(self, after: LogIndex) -> LogTail:
         """The entries after this index that are still in the log."""

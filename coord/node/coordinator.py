@@ -10,6 +10,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Protocol
 
 from coord.core.commands import Command
@@ -133,6 +134,7 @@ class Coordinator:
         self._initial_roster = initial_roster
         self._build_report = build_report
         self._waiters = Waiters()
+        replica.vouching.acknowledge = self._waiters.acknowledge_vouched
         self._listeners: list[Listener] = []
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
@@ -438,7 +440,13 @@ class Coordinator:
         )
 
     def status(self) -> EngineStatus:
-        return self._engine.status() if self._started else NOT_STARTED
+        if not self._started:
+            return NOT_STARTED
+        status, vouching = self._engine.status(), self._replica.vouching
+        if disks := vouching.awaited_disks():
+            knows = vouching.knows_primaries(self.state)
+            return replace(status, awaited_disks=disks, knows_primaries=knows)
+        return status
 
     def log_tail(self) -> LogTail:
         return self._engine.log_tail(self.state.applied)
@@ -469,10 +477,11 @@ class Coordinator:
             self.apply_monitor.check(self.state.applied, (), peers_needed=0, sync_ms=0)
             return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
+        all_wait = bool(self._replica.vouching.awaited_disks())
         peers = [
-            # A peer whose disk hangs is no better for clients, however far it has come.
+            # A peer that waits for disks too is no better for clients, however far it has come.
             PeerProgress(
-                0 if report.sync_running_ms >= STALLED_MS else report.applied_index,
+                0 if all_wait or report.sync_running_ms >= STALLED_MS else report.applied_index,
                 ages_ms[name],
                 name in voters,
             )

@@ -31,15 +31,17 @@ class Freshness:
     draining: bool
     stalled_ms: int = 0
     """How long the node has waited for its disk, if that counts as a stall."""
+    knows_primaries: bool = False
+    """As in `EngineStatus`."""
 
     @property
     def cause(self) -> str:
         """As in the API's `Staleness`; "" if the state is current."""
         if self.waiting_for:
             return "first_start"
-        if self.stalled_ms:
+        if self.stalled_ms and not self.knows_primaries:
             return "disk_stalled"
-        if not self.quorum:
+        if not (self.quorum or self.knows_primaries):
             return "no_majority"
         return "catching_up" if self.behind > BEHIND_ENTRIES else ""
 
@@ -95,6 +97,7 @@ def measure_freshness(coordinator: Coordinator) -> Freshness:
         waiting_for=coordinator.waiting_for,
         draining=coordinator.draining,
         stalled_ms=status.sync_running_ms if status.stalled else 0,
+        knows_primaries=status.knows_primaries,
     )
 
 

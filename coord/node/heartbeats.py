@@ -186,20 +186,7 @@ class HeartbeatBuffer:
         for handle in self._unsent_reports:
             if handle in self._last_sequence:
                 sequence, report = self._last_sequence[handle], self._reports.get(handle, NO_REPORT)
-                message.reports.add(
-                    handle=handle,
-                    report=peer_pb2.Report(
-                        health=report.health,
-                        detail=report.detail,
-                        progress=report.progress,
-                        replication=encode_replication(report.replication),
-                        restart=encode_status(report.restart),
-                        not_serving=report.not_serving,
-                        reports_serving=report.reports_serving,
-                        diagnostics=report.diagnostics,
-                        sequence=sequence,
-                    ),
-                )
+                message.reports.add(handle=handle, report=report_to_proto(report, sequence))
         taken: dict[Handle, list[tuple[Handle, SlotIndex, Term]]] = {}
         for handle, slot, term in self.taken:
             message.taken.add(handle=handle, slot=slot, term=term)
@@ -314,6 +301,20 @@ def window_ms(shortest_lease_ms: int | None) -> int:
     if shortest_lease_ms is None:
         return WINDOW_MIN_MS
     return max(WINDOW_MIN_MS, min(WINDOW_MAX_MS, shortest_lease_ms // WINDOW_SHARE))
+
+
+def report_to_proto(report: Report, sequence: int) -> peer_pb2.Report:
+    return peer_pb2.Report(
+        health=report.health,
+        detail=report.detail,
+        progress=report.progress,
+        replication=encode_replication(report.replication),
+        restart=encode_status(report.restart),
+        not_serving=report.not_serving,
+        reports_serving=report.reports_serving,
+        diagnostics=report.diagnostics,
+        sequence=sequence,
+    )
 
 
 def report_from_proto(message: peer_pb2.Report) -> Report:

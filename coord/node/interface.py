@@ -66,6 +66,10 @@ class MemberStream(Protocol):
         """These heartbeats are committed."""
         ...
 
+    def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        """A majority has vouched for these heartbeats. `acked` may report them again."""
+        ...
+
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         """The session's slots changed or, in small groups, the owners of the other slots."""
         ...

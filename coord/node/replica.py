@@ -16,7 +16,7 @@ from math import ceil, inf
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
 from coord.core.fsm.machine import apply, update_digest
-from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
+from coord.core.ids import Handle, LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
@@ -43,6 +43,7 @@ from coord.node.leader.role import Leader
 from coord.node.pending import PendingRequests
 from coord.node.request_series import RequestSeries
 from coord.node.taken import is_urgent
+from coord.node.vouching.exchange import Exchange
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import decode_state
@@ -113,6 +114,7 @@ class Replica:
         cluster_uid: str = "",
         receipt_key: bytes = b"",
         addresses: Mapping[NodeName, str] | None = None,
+        incarnation: bytes = b"",
     ) -> None:
         self.name = name
         self.state = State()
@@ -127,6 +129,10 @@ class Replica:
             cluster_uid,
             receipt_key,
         )
+        self.vouching = Exchange(name, engine, clock, incarnation=incarnation, seed=receipt_key)
+        """The only part that answers peers and members during a sync."""
+        self.vouching.on_vouched = self._record_vouched
+        self.leader.context.check_expiries = self.vouching.check_expiries
         self.addresses = NodeAddresses(name, addresses or {}, engine)
         self.receipts = receipts.Receipts(self.addresses.own, seed=receipt_key)
         self._engine = engine
@@ -164,6 +170,7 @@ class Replica:
         snapshot = self._engine.start()
         if snapshot is not None:
             self._load(snapshot)
+        self.vouching.follow(self.state)
 
     def _load(self, snapshot: StateSnapshot) -> None:
         try:
@@ -180,6 +187,7 @@ class Replica:
         }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()
+        self.vouching.on_snapshot(self.state)
         self.leader.context.renewals = RenewalTimes()
         for handle, session in self.state.sessions.items():
             index, _ = self.state.renewed[handle]
@@ -196,6 +204,9 @@ class Replica:
             answer = self._engine.receive(peer, envelope.raft)
             return None if answer is None else peer_pb2.Envelope(raft=answer)
         message = envelope.talk
+        if message.HasField("vouching"):
+            reply = self.vouching.receive(self.state, peer, message.vouching)
+            return None if reply is None else peer_pb2.Envelope(talk=reply)
         if message.HasField("node_report"):
             self.leader.context.levels.peer_levels[peer] = message.node_report.feature_level
             self.addresses.on_report(peer, message.node_report.api)
@@ -223,6 +234,7 @@ class Replica:
             peer, None
         )  # It may restart with another version.
         self.cluster_clock.disconnected(peer)
+        self.vouching.disks.on_disconnect(peer)
         self._engine.disconnected(peer)
 
     @property
@@ -238,7 +250,8 @@ class Replica:
         taken: Sequence[tuple[SlotIndex, Term]],
         identity: str = "",
     ) -> bool:
-        """Buffers a member's heartbeat. Acknowledge it only when `Renewed` has its sequence.
+        """Buffers a member's heartbeat. Acknowledge it only when `Renewed` has its sequence, or
+        when `vouching` says so.
 
         Returns True if `due_in_ms` may have become shorter.
         `identity` is the caller, for the leader to check if this node does not know the session.
@@ -254,9 +267,13 @@ class Replica:
             return first
         urgent_ms = self._heartbeats.urgency.due_ms
         self._heartbeats.add(handle, sequence, report, taken)
+        self.vouching.add_heartbeat(self.state, handle, sequence, report, taken)
         if taken and is_urgent(self.state, self.state.sessions[handle]):
             self._heartbeats.urgency.set()
         return first or self._heartbeats.urgency.due_ms < urgent_ms
+
+    def _record_vouched(self, handles: Sequence[Handle]) -> None:
+        self.leader.context.renewals.vouched(self.state, handles, self.cluster_clock.now_ms())
 
     def submit(self, request_id: str, command: bytes) -> bool:
         """Sends a command to the leader, and resends it until it is answered or given up.
@@ -315,6 +332,9 @@ class Replica:
         self._batch_window.close_if_due(now_ms)
         if self._heartbeats.waiting or self._pending or self.receipts.unmatched:
             self._forward(now_ms)
+        if self.vouching.reports and (leader := self._leader_name):
+            for kept in self.vouching.reports.take_due(self.state, leader, now_ms):
+                self._forward_heartbeats(leader, kept, now_ms)
         if self.leader.phase > LeaderPhase.CATCHING_UP:
             self._record_addresses(now_ms)  # First, because they decide which receipts count.
         self.leader.propose_due(self.state, now_ms)
@@ -325,6 +345,8 @@ class Replica:
             appended_ms = self.leases.read(self._clock.node_ms())
             for index, raft_term in ready.appended:
                 self._appended[index] = (raft_term, appended_ms)
+        if ready.must_sync:
+            self.vouching.follow(self.state)
         self._peer_messages = peer_messages
         return ready
 
@@ -381,6 +403,10 @@ class Replica:
                     heartbeats = self._heartbeats.take(now_ms)
                     held = peer_pb2.Held(round=message.ask_held.round, beats=heartbeats)
                     self._send(peer, peer_pb2.Talk(held=held))
+                case "consent":
+                    if message.consent.kept.reports:
+                        self.leader.add_heartbeats(peer, message.consent.kept, self.state, now_ms)
+                    self.vouching.count_consent(peer, message.consent.expiries)
                 case "held":
                     self.leader.handle_held(peer, message.held, self.state, now_ms)
                 case _:
@@ -402,11 +428,7 @@ class Replica:
         if self.receipts.unmatched and (token := self.receipts.barrier_due(self.state)):
             self.read_barrier(token)
         if self._heartbeats.waiting and (local or now_ms >= self._heartbeats.due_ms(self.leases)):
-            heartbeats = self._heartbeats.take(now_ms)
-            if local:
-                self.leader.add_heartbeats(None, heartbeats, self.state, now_ms)
-            else:
-                self._send(leader, peer_pb2.Talk(beats=heartbeats))
+            self._forward_heartbeats(leader, self._heartbeats.take(now_ms), now_ms)
         if not self._batch_window.is_open:
             for request_id, command in self._pending.requests_due(leader, now_ms):
                 self._forward_request(leader, request_id, command)
@@ -415,6 +437,12 @@ class Replica:
             self.leader.add_barriers(tokens)
         elif tokens:
             self._send(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
+
+    def _forward_heartbeats(self, leader: NodeName, beats: peer_pb2.Beats, now_ms: int) -> None:
+        if leader == self.name:
+            self.leader.add_heartbeats(None, beats, self.state, now_ms)
+        else:
+            self._send(leader, peer_pb2.Talk(beats=beats))
 
     def _forward_request(self, leader: NodeName, request_id: str, command: bytes) -> None:
         if leader == self.name:
@@ -431,12 +459,18 @@ class Replica:
         wait for the slow disk only once, on their way back."""
         messages = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in self._engine.poll_sync()]
         leadership, now_ms = self._engine.leadership(), self._now_ms()
-        if leadership.leader not in (None, self.name) and not self._engine.status().stalled:
+        status = self._engine.status()
+        if leadership.leader not in (None, self.name) and not status.stalled:
             self._follow(leadership.leader, now_ms)
             self._forward(now_ms)
             messages += self._outbox
             self._outbox = []
-        return messages
+        return messages + self._run_vouching(status.sync_running_ms)
+
+    def _run_vouching(self, sync_running_ms: int = 0) -> list[tuple[NodeName, peer_pb2.Envelope]]:
+        self.vouching.tick(self.state, sync_running_ms)
+        outbox, self.vouching.outbox = self.vouching.outbox, []
+        return [(peer, peer_pb2.Envelope(talk=message)) for peer, message in outbox]
 
     def finish(self, ready: Ready) -> Effects:
         """Applies the committed entries. Call it only when all of `ready` is on disk."""
@@ -451,10 +485,12 @@ class Replica:
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()
+        if ready.committed or ready.install is not None:
+            self.vouching.follow(self.state)
         output = self.leader.take_output()
         self._send_declines(output)
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
-        effects.outbox += self._outbox
+        effects.outbox += self._outbox + self._run_vouching()
         self._outbox = []
         effects.failed, self._failed = self._failed, []
         effects.unknown_sessions, self._unknown_sessions = self._unknown_sessions, []
@@ -514,6 +550,7 @@ class Replica:
             check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
         self._track_events(events, appended_ms)
+        self.vouching.disks.on_applied(self.state, events)
         self.leader.context.renewals.applied(self.state, command, events)
         self.leader.observe(self.state, events, self._now_ms())
         return events
@@ -537,6 +574,7 @@ class Replica:
                 case Ended(session, _, _):
                     self.leases.ended(session.handle)
                     self._heartbeats.remove(session.handle)
+                    self.vouching.forget(session.handle)
                 case Answered(request_id, _):
                     if self._pending.forget(request_id):
                         self._series.on_answer(self._now_ms())
@@ -601,9 +639,8 @@ class Replica:
                 )
         if self._batch_window.due_ms is not None:
             delays.append(self._batch_window.due_ms - now_ms)
-        leader_ms = self.leader.due_in_ms(now_ms)
-        if leader_ms is not None:
-            delays.append(leader_ms)
+        vouching_ms = self.vouching.due_in_ms(leads=self.leader.phase is LeaderPhase.ACTIVE)
+        delays += [ms for ms in (self.leader.due_in_ms(now_ms), vouching_ms) if ms is not None]
         leadership = self._engine.leadership()
         if (leadership.leader, leadership.is_leader) != (
             self._leader_name,

@@ -231,6 +231,11 @@ class Waiters:
                     session = state.sessions[owner]
                     attached.stream.release_requested(session, slot, term, timeout_ms, reason)
 
+    def acknowledge_vouched(self, heartbeats: Iterable[tuple[Handle, int]]) -> None:
+        for handle, sequence in heartbeats:
+            if attached := self._attached.get(handle):
+                attached.stream.vouched([(attached.id, sequence)])
+
     def _acknowledge(self, state: State, renewed: Renewed) -> None:
         acks: dict[MemberStream, list[tuple[SessionId, int]]] = defaultdict(list)
         by_handle = self._attached

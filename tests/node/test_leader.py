@@ -43,6 +43,7 @@ class Node(Log):
         self.engine, self.leases, self.now_ms = ScriptedEngine(), LeaseClock(0), 10_000
         clock = ClusterClock("n1", SimpleNamespace(engine_s=lambda: 0, wall_ms=lambda: WALL_MS))
         self.leader = Leader(self.engine, self.leases, settings, groups, clock, uid)
+        self.leader.context.check_expiries = lambda state, due: set(dict(due))
         super().__init__(**spec)
 
     def observe(self, events):

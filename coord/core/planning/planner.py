@@ -354,6 +354,8 @@ class Planner:
         owners: dict[GroupName, set[Handle]] = {}
         standbys: list[Ending] = []
         for handle, index in view.leases.due():
+            if view.may_expire is not None and handle not in view.may_expire:
+                continue
             session = view.state.sessions[handle]
             name = session.group
             if view.state.groups[name].failsafe is not None:

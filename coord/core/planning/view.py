@@ -28,6 +28,8 @@ class View:
 
     state: State
     leases: LeaseClock
+    may_expire: Container[Handle] | None = None
+    """The sessions to whose expiry a majority of the nodes consents. None: all."""
     renewals: RenewalTimes | None = None
     started_ms: MonoMs = MonoMs(0)
     """When this leader began to plan, or last recovered from a rollback."""

@@ -60,6 +60,7 @@ from coord.core.progress import OwnerProgress
 from coord.core.records import replace
 from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Slot, State
+from coord.core.vouching import Expiry
 from coord.engine.interface import Engine
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node import receipts
@@ -129,6 +130,8 @@ class LeaderContext:
     proposed_ms: int = 0
     """When this node last proposed heartbeats, on the engine's clock. While `busy`, the next
     batch is not due until 4/3 of a window later."""
+    check_expiries: Callable[[State, Sequence[Expiry]], set[Handle]] = lambda state, due: set()
+    """Returns the sessions whose expiry has the nodes' consent. The replica sets it."""
     new_planner: Callable[[State, MonoMs, FormerWaits], Planner] = Planner
     """The simulator substitutes a planner that checks each decision."""
 
@@ -460,14 +463,15 @@ class Leadership:
         if self.phase is LeaderPhase.COMMITTING:
             barrier = Barrier(tokens=(self.raft_term,))
             self._barrier_retry.propose(self._node.proposer, barrier, now_ms)
-        expires = bool(self._node.leases.due())
-        if self._batch and (now_ms >= self._batch_due_ms or expires):
+        due = self._node.leases.due()
+        expiring = self._node.check_expiries(state, due) if self.planner else set()
+        if self._batch and (now_ms >= self._batch_due_ms or (expiring if self.planner else due)):
             self._propose_renewals(state, now_ms)
         if self.planner:
-            self._propose_decisions(self.planner, state, now_ms, expires=expires)
+            self._propose_decisions(self.planner, state, now_ms, expiring)
 
     def _propose_decisions(
-        self, planner: Planner, state: State, now_ms: int, *, expires: bool
+        self, planner: Planner, state: State, now_ms: int, expiring: set[Handle]
     ) -> None:
         """Proposes the queued requests and what the planner decides, such as a failover."""
         if self._bootstrap.has_ready_group(state):
@@ -476,12 +480,13 @@ class Leadership:
             self._requests.extend(self._early_opens)
             self._early_opens.clear()
         # A request or an expiry may end an owner's session: log its last progress first.
-        if self._progress.pending and (self._requests or expires):
+        if self._progress.pending and (self._requests or expiring):
             self._record_progress(state)
         self._checked_ms = self._node.leases.now_ms
-        if not (self._requests or expires or self._must_plan(planner, state)):
+        if not (self._requests or expiring or self._must_plan(planner, state)):
             return
         view = self.view(state)
+        view.may_expire = expiring
         self._complete_requests(planner, view, now_ms)
         for decision in planner.plan(view):
             self._node.proposer.log(decision.message)

@@ -106,6 +106,8 @@ class Outbox:
         """Per session, the newest unacknowledged sequence received on this stream. Only the node
         that received a heartbeat acknowledges it; otherwise a session that has moved to another
         node would get each ack twice."""
+        self._vouched: dict[SessionId, int] = {}
+        """The newest sequence that was acknowledged before its commit, until the log passes it."""
         self._renewed_elsewhere: dict[SessionId, int] = {}
         """How often other nodes have renewed a session since its last heartbeat on this stream."""
         self._requests: deque[Response] = deque()
@@ -137,8 +139,13 @@ class Outbox:
             self.queue_roles(session)
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
-        unacked = self.unacked
+        unacked, vouched = self.unacked, self._vouched
         for session, sequence in acks:
+            if vouched and session in vouched:
+                if sequence <= vouched[session]:
+                    continue
+                if session not in self._acks:
+                    del vouched[session]
             newest = unacked.get(session, -1)
             if newest >= sequence:
                 self._acks[session] = sequence
@@ -149,6 +156,13 @@ class Outbox:
                 self._send_empty |= newest >= 0 and self.owes_reply
         if self._acks or self._send_empty:
             self._write_queue.add(self._wake)
+
+    def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        for session, sequence in acks:
+            sent = max(self._acks.get(session, -1), self._vouched.get(session, -1))
+            if sent < sequence <= self.unacked.get(session, -1):
+                self.acked([(session, sequence)])
+                self._vouched[session] = sequence
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         if not self._has_moved(session.id):
@@ -167,6 +181,7 @@ class Outbox:
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         self._acks.pop(session, None)
         self.unacked.pop(session, None)
+        self._vouched.pop(session, None)
         self._renewed_elsewhere.pop(session, None)
         self._pending_roles.pop(session, None)
         if not self.aliases.pop(session, None):
@@ -298,6 +313,7 @@ class Outbox:
 
     def take(self) -> Response | None:
         """Builds the most urgent message from the current state. None if nothing is queued."""
+        has_vouched = bool(self._vouched) and not self._vouched.keys().isdisjoint(self._acks)
         if self._acks:
             response = Response()
             add = response.acks.acks.add
@@ -322,6 +338,9 @@ class Outbox:
             return None
         self.owes_reply = self._send_empty = False
         response.header.CopyFrom(self._headers.now())
+        if has_vouched:
+            # This node may lag behind the member's roles, which a member takes for a rollback.
+            response.header.applied_index = 0
         if (receipt := self._headers.receipt()) is not self._sent_receipt:
             response.header.receipt = self._sent_receipt = receipt
         # A node that has not applied the cluster's id yet sends the list once it has.

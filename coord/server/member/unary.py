@@ -1,13 +1,13 @@
 """The unary Heartbeat rpc, for members that cannot keep a stream open.
 
 One handler serves all such members of a node. The node sees it as one more `MemberStream`. Each
-call returns as soon as its own heartbeat is committed.
+call returns as soon as its own heartbeat is committed or vouched for.
 """
 
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from coord.api.v1 import member_pb2
 from coord.core.claims import claimable, is_unknown_alias, original_id
@@ -37,6 +37,11 @@ WAITING_MAX: Final = 20_000
 """Calls that may wait for their ack: the total of `Admission.member_calls`."""
 
 
+class _Ack(NamedTuple):
+    sequence: int
+    vouched: bool
+
+
 class UnaryHandler:
     """A `MemberStream` that delivers its updates to waiting unary calls."""
 
@@ -56,7 +61,7 @@ class UnaryHandler:
         self._sessions = sessions
         self._roles = roles
         self._heartbeat_ms = heartbeat_ms
-        self._waiting: dict[SessionId, list[tuple[int, asyncio.Future[int]]]] = {}
+        self._waiting: dict[SessionId, list[tuple[int, asyncio.Future[_Ack]]]] = {}
         """Per session, the waiting calls and the sequence each waits for (0: the session's
         start)."""
         self._waiters = 0
@@ -72,7 +77,7 @@ class UnaryHandler:
             raise InvalidArgument(
                 "a heartbeat's sequence starts at 1 and grows with each heartbeat"
             )
-        completed = ""
+        completed, vouched = "", False
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 await self._check_owner(request)
@@ -95,7 +100,7 @@ class UnaryHandler:
                 elif request.HasField("beat"):
                     if is_unknown_alias(self._coordinator.state, session):
                         await self._sessions.claim([session], timeout_ms)
-                    sequence = await self._submit_heartbeat(session, request.beat)
+                    sequence, vouched = await self._submit_heartbeat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
                 if request.HasField("loss"):
                     await report_loss(self._coordinator, request.loss, timeout_ms)
@@ -113,6 +118,8 @@ class UnaryHandler:
             ) from None
         self._add_roles(session, response)
         response.header.CopyFrom(self._headers.now())
+        if vouched:
+            response.header.applied_index = 0  # See `Outbox.take`.
         return response
 
     async def _check_owner(self, request: member_pb2.HeartbeatRequest) -> None:
@@ -149,8 +156,8 @@ class UnaryHandler:
             raise SessionLost("the session ended right after it started; open a new one")
         return replace(session, id=started)
 
-    async def _submit_heartbeat(self, session: SessionId, beat: member_pb2.Beat) -> int:
-        """Returns the committed sequence: this heartbeat's or a newer one."""
+    async def _submit_heartbeat(self, session: SessionId, beat: member_pb2.Beat) -> _Ack:
+        """Returns the acknowledged sequence: this heartbeat's or a newer one."""
         # All callers share this stream, so the session's owner is checked for each call.
         self._attach(session)
         self._coordinator.heartbeat(session, beat.sequence, decode_report(beat), decode_taken(beat))
@@ -159,10 +166,10 @@ class UnaryHandler:
     def _attach(self, session: SessionId) -> None:
         self._registry.attach(self, session, UNARY_SESSIONS_MAX)
 
-    async def _wait_for_ack(self, session: SessionId, sequence: int) -> int:
+    async def _wait_for_ack(self, session: SessionId, sequence: int) -> _Ack:
         if self._waiters >= WAITING_MAX:
             raise TooMuch(f"{WAITING_MAX} calls are waiting on this node; use another node")
-        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[_Ack] = asyncio.get_running_loop().create_future()
         waiter = (sequence, future)
         self._waiting.setdefault(session, []).append(waiter)
         self._waiters += 1
@@ -185,11 +192,15 @@ class UnaryHandler:
         for session, sequence in acks:
             self._wake(session, sequence)
 
-    def _wake(self, session: SessionId, sequence: int) -> None:
+    def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        for session, sequence in acks:
+            self._wake(session, sequence, vouched=True)
+
+    def _wake(self, session: SessionId, sequence: int, *, vouched: bool = False) -> None:
         """An ack also covers all earlier heartbeats."""
         for awaited, future in self._waiting.get(session, ()):
             if awaited <= sequence and not future.done():
-                future.set_result(sequence)
+                future.set_result(_Ack(sequence, vouched))
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         self._registry.remove_session(self, session)

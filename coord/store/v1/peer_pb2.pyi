@@ -212,7 +212,7 @@ class SnapshotChunk(_message.Message):
     def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., last_command: _Optional[bytes] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., sequence: _Optional[int] = ..., nodes: _Optional[bytes] = ..., acked_index: _Optional[int] = ...) -> None: ...
 
 class Talk(_message.Message):
-    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting")
+    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting", "vouching", "consent")
     BEATS_FIELD_NUMBER: _ClassVar[int]
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     DECLINED_FIELD_NUMBER: _ClassVar[int]
@@ -224,6 +224,8 @@ class Talk(_message.Message):
     NODE_REPORT_FIELD_NUMBER: _ClassVar[int]
     DRILL_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
+    VOUCHING_FIELD_NUMBER: _ClassVar[int]
+    CONSENT_FIELD_NUMBER: _ClassVar[int]
     beats: Beats
     forward: Forward
     declined: Declined
@@ -235,7 +237,83 @@ class Talk(_message.Message):
     node_report: NodeReport
     drill: Drill
     waiting: NodeReport
-    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ...) -> None: ...
+    vouching: Vouching
+    consent: Consent
+    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ..., vouching: _Optional[_Union[Vouching, _Mapping]] = ..., consent: _Optional[_Union[Consent, _Mapping]] = ...) -> None: ...
+
+class Vouching(_message.Message):
+    __slots__ = ("disk", "ask_vouch", "vouched", "ask_consent")
+    DISK_FIELD_NUMBER: _ClassVar[int]
+    ASK_VOUCH_FIELD_NUMBER: _ClassVar[int]
+    VOUCHED_FIELD_NUMBER: _ClassVar[int]
+    ASK_CONSENT_FIELD_NUMBER: _ClassVar[int]
+    disk: DiskNotice
+    ask_vouch: AskVouch
+    vouched: Vouched
+    ask_consent: Expiries
+    def __init__(self, disk: _Optional[_Union[DiskNotice, _Mapping]] = ..., ask_vouch: _Optional[_Union[AskVouch, _Mapping]] = ..., vouched: _Optional[_Union[Vouched, _Mapping]] = ..., ask_consent: _Optional[_Union[Expiries, _Mapping]] = ...) -> None: ...
+
+class DiskNotice(_message.Message):
+    __slots__ = ("slow", "changed_index", "transfer_index")
+    SLOW_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TRANSFER_INDEX_FIELD_NUMBER: _ClassVar[int]
+    slow: bool
+    changed_index: int
+    transfer_index: int
+    def __init__(self, slow: bool = ..., changed_index: _Optional[int] = ..., transfer_index: _Optional[int] = ...) -> None: ...
+
+class AskVouch(_message.Message):
+    __slots__ = ("poll", "voters", "beats")
+    POLL_FIELD_NUMBER: _ClassVar[int]
+    VOTERS_FIELD_NUMBER: _ClassVar[int]
+    BEATS_FIELD_NUMBER: _ClassVar[int]
+    poll: int
+    voters: str
+    beats: _containers.RepeatedCompositeFieldContainer[LateBeat]
+    def __init__(self, poll: _Optional[int] = ..., voters: _Optional[str] = ..., beats: _Optional[_Iterable[_Union[LateBeat, _Mapping]]] = ...) -> None: ...
+
+class LateBeat(_message.Message):
+    __slots__ = ("handle", "sequence", "renewed_index", "wait_ms", "report", "taken")
+    HANDLE_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    RENEWED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    REPORT_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
+    handle: int
+    sequence: int
+    renewed_index: int
+    wait_ms: int
+    report: Report
+    taken: _containers.RepeatedCompositeFieldContainer[TakenSlot]
+    def __init__(self, handle: _Optional[int] = ..., sequence: _Optional[int] = ..., renewed_index: _Optional[int] = ..., wait_ms: _Optional[int] = ..., report: _Optional[_Union[Report, _Mapping]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ...) -> None: ...
+
+class Vouched(_message.Message):
+    __slots__ = ("poll", "handles")
+    POLL_FIELD_NUMBER: _ClassVar[int]
+    HANDLES_FIELD_NUMBER: _ClassVar[int]
+    poll: int
+    handles: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, poll: _Optional[int] = ..., handles: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class Expiries(_message.Message):
+    __slots__ = ("voters", "handles", "renewed_indexes")
+    VOTERS_FIELD_NUMBER: _ClassVar[int]
+    HANDLES_FIELD_NUMBER: _ClassVar[int]
+    RENEWED_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    voters: str
+    handles: _containers.RepeatedScalarFieldContainer[int]
+    renewed_indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, voters: _Optional[str] = ..., handles: _Optional[_Iterable[int]] = ..., renewed_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class Consent(_message.Message):
+    __slots__ = ("expiries", "kept")
+    EXPIRIES_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
+    expiries: Expiries
+    kept: Beats
+    def __init__(self, expiries: _Optional[_Union[Expiries, _Mapping]] = ..., kept: _Optional[_Union[Beats, _Mapping]] = ...) -> None: ...
 
 class Report(_message.Message):
     __slots__ = ("health", "detail", "progress", "sequence", "replication", "not_serving", "reports_serving", "restart", "diagnostics")

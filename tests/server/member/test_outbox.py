@@ -52,6 +52,21 @@ async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Out
     assert outbox.take() is None
 
 
+async def test_a_vouched_heartbeat_is_acknowledged_once_and_without_an_index(node, outbox):
+    session = member(node, "m1")
+    for sequence in range(1, 5):
+        outbox.unacked[session.id] = sequence
+        outbox.vouched([(session.id, sequence), (session.id, sequence + 1)])
+        response = outbox.take()
+        assert (response.acks.acks[0].sequence, response.header.applied_index) == (sequence, 0)
+    outbox.acked([(session.id, sequence) for sequence in range(1, 5)])
+    outbox.roles_changed(session, node.state.applied)
+    assert kinds(outbox) == ["roles"]
+    outbox.unacked[session.id] = 5
+    outbox.acked([(session.id, 5)])
+    assert outbox.take().header.applied_index == node.state.applied
+
+
 async def test_roles_are_written_before_a_release_request(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     outbox.release_requested(session, 0, 1, 1000, "")  # type: ignore[arg-type]

@@ -32,6 +32,9 @@ class OneNode:
         self.alive = False
         self.events: list[Event] = []
         self.failed: dict[str, Exception] = {}
+        self.sync_ms = 0.0
+        """How long each sync takes, including one that has begun."""
+        self.vouched: list[tuple[Handle, int]] = []
         self.start()
 
     def start(self) -> None:
@@ -48,11 +51,13 @@ class OneNode:
             name=self.name,
             engine=self.engine,
             clock=self.cluster.clock,
-            settings=Settings(cluster_id="test", lease_default_ms=1000),
+            settings=Settings(cluster_id="test", lease_default_ms=self.cluster.lease_ms),
             groups=(Group(name=PAYMENTS),),
             snapshot_every=100,
         )
         self.replica.start()
+        self.replica.vouching.acknowledge = self.vouched.extend
+        self._syncing = None
         self.alive = True
         self.due_ms = self.cluster.clock.ms
 
@@ -63,9 +68,17 @@ class OneNode:
             self.cluster.post(peer, lambda replica: replica.disconnected(self.name))
 
     def step(self) -> None:
-        ready = self.replica.step()
+        now_ms = self.cluster.clock.ms
+        ready, since_ms = self._syncing = self._syncing or (self.replica.step(), now_ms)
         for peer, message in ready.early:
             self.cluster.send(self.name, peer, peer_pb2.Envelope(raft=message))
+        ready.early.clear()
+        if ready.must_sync and now_ms < since_ms + self.sync_ms:
+            for peer, envelope in self.replica.poll_sync():
+                self.cluster.send(self.name, peer, envelope)
+            self.due_ms = now_ms + self.engine.poll_ms
+            return
+        self._syncing = None
         if ready.must_sync:
             self.engine.sync()
         self._use(self.replica.finish(ready))
@@ -85,7 +98,8 @@ class OneNode:
 class Replicas:
     """The cluster. Messages take 1 ms; `cut` links lose them."""
 
-    def __init__(self, size: int = 3) -> None:
+    def __init__(self, size: int = 3, lease_ms: int = 1000) -> None:
+        self.lease_ms = lease_ms
         self.clock = SharedClock()
         self.names = [NodeName(f"n{number}") for number in range(1, size + 1)]
         self.cut: set[frozenset[str]] = set()

@@ -5,6 +5,7 @@ from math import inf
 from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
 from coord.core.fsm.machine import apply
 from coord.core.levels import FEATURE_LEVEL
+from coord.core.nodes import initial_roster
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
 from coord.engine.interface import EngineStatus, LeaderStatus, PeerStatus, RaftRole, Ready
 from coord.wire.commands import decode_command
@@ -16,6 +17,7 @@ RAFT_TERM = 7
 class ScriptedEngine:
     has_input = low_on_space = False
     poll_ms = 50
+    roster = (initial_roster(("n1", "n2", "n3")), 0)
 
     def __init__(self):
         self.role = LeaderStatus(False, None, RAFT_TERM, 0)

@@ -217,7 +217,9 @@ class SimNode:
             cluster_uid=rng.child(f"uid {self.starts}").token(8).hex(),
             receipt_key=rng.child(f"receipt key {self.starts}").token(KEY_BYTES),
             addresses=addresses if options.rollback else None,
+            incarnation=self.identity.incarnation,
         )
+        self.replica.vouching.acknowledge = self.waiters.acknowledge_vouched
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
         self.replica.leader.context.new_planner = partial(CheckedPlanner, fail=self._watcher.fail)

@@ -239,6 +239,10 @@ class SessionHandler(MemberStream):
         for session, sequence in acks:
             self._on_ack(session, sequence)
             self._check_taken(session, sequence)
+        self.vouched(acks)
+
+    def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        for session, sequence in acks:
             if sequence <= self._received.get(session, -1):
                 self.late, self.has_acknowledged = sequence < self._received[session], True
                 response = Response()
