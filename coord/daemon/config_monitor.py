@@ -70,9 +70,9 @@ class ConfigMonitor:
                 self._adopt(await asyncio.to_thread(self._read))
             self._log_new_warnings()
 
-    def reloaded(self) -> None:
+    async def reloaded(self) -> None:
         """Call after a reload. Logs every setting that it has not put into effect."""
-        self._adopt(self._read())
+        self._adopt(await asyncio.to_thread(self._read))
         if not self._invalid:
             current = self._own_settings()
             for values in (self._running, self._machine):

@@ -128,16 +128,17 @@ class NodeCredentials:
         if self._tls is not None:
             self._authorizer.certificates.add_to_report(report, self._tls.identity.whole_ca)
 
-    def reload(self) -> None:
+    async def reload(self) -> None:
         """Reloads the access rules and the certificate paths, and has `watch` check the files."""
-        self._check_now.set()
-        if self._load_config is None:
-            return
         try:
-            config = self._load_config()
+            if self._load_config is None:
+                return
+            config = await asyncio.to_thread(self._load_config)
         except CoordError as error:
             log.error("could not reload the configuration", extra={"why": error.message})
             return
+        finally:
+            self._check_now.set()  # Not earlier, or `watch` would check the old paths.
         new = config.security
         files = replace(
             self._config.security, ca=new.ca, cert=new.cert, key=new.key, access=new.access

@@ -2,8 +2,9 @@
 
 import asyncio
 import logging
+import threading
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
@@ -26,6 +27,7 @@ from coord.daemon.peers import Peers
 from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine, run_until_finding
 from coord.daemon.startup import retry_while_unavailable, wait_for_certificates
 from coord.daemon.telemetry import start_tracing
+from coord.engine.raft.disk_health import SPACE_CHECK_S
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.identity import NodeIdentity, open_identity
@@ -162,11 +164,11 @@ async def start_node(
         if file is not None:
             parts.config_monitor = ConfigMonitor(file, coordinator)
             stack.callback(asyncio.create_task(parts.config_monitor.run()).cancel)
-
-        def reload() -> None:
-            credentials.reload()
-            if parts.config_monitor is not None:
-                parts.config_monitor.reloaded()
+        reload_due = asyncio.Event()
+        reload = reload_due.set
+        stack.callback(asyncio.create_task(_reload_when(reload_due, parts)).cancel)
+        disk.measure_space_for(threading.get_ident())
+        stack.callback(asyncio.create_task(_measure_space(disk)).cancel)
 
         async def run() -> None:
             await wait_for_other_nodes(coordinator, guard)
@@ -190,6 +192,27 @@ async def start_node(
         return RunningNode(
             node_config.name, coordinator, server, http, bindings, running, reload, stack.pop_all()
         )
+
+
+async def _reload_when(due: asyncio.Event, parts: _Parts) -> None:
+    """One reload runs at a time, so an older content of the file never replaces a newer one."""
+    while await due.wait():
+        due.clear()
+        try:
+            await parts.credentials.reload()
+            if parts.config_monitor is not None:
+                await parts.config_monitor.reloaded()
+        except Exception:  # No content of a file may prevent later reloads.
+            log.exception("could not reload the configuration")
+
+
+async def _measure_space(disk: SystemDisk) -> None:
+    """A leader that is low on space allows the others little more than SPACE_CHECK_S to notice that
+    they are too, so a measurement must be much younger than that."""
+    while True:
+        await asyncio.sleep(SPACE_CHECK_S / 8)
+        with suppress(OSError):  # A disk that fails stops the node at its next sync.
+            await asyncio.to_thread(disk.measure_space_for, threading.get_ident())
 
 
 def _open_identity(

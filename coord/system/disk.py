@@ -54,6 +54,8 @@ class SystemDisk:
         self._reserve: int | None = None
         self._reserved_bytes = 0
         self._reserve_lock = threading.Lock()
+        self._measured: tuple[int, os.statvfs_result] | None = None
+        """The thread and the result of the last `measure_space_for`."""
         try:
             if not os.path.isdir(self.directory):
                 os.makedirs(self.directory, mode=0o700, exist_ok=True)
@@ -196,12 +198,21 @@ class SystemDisk:
     def sync_names(self) -> None:
         os.fsync(self._directory)
 
+    def measure_space_for(self, thread_id: int) -> None:
+        """That thread then gets this measurement of the free space, and never waits for one."""
+        self._measured = (thread_id, os.fstatvfs(self._directory))
+
+    def _space(self) -> "os.statvfs_result":
+        if (measured := self._measured) and measured[0] == threading.get_ident():
+            return measured[1]
+        return os.fstatvfs(self._directory)
+
     def free_bytes(self) -> int:
-        stats = os.fstatvfs(self._directory)
+        stats = self._space()
         return stats.f_bavail * stats.f_frsize
 
     def free_inodes(self) -> int | None:
-        stats = os.fstatvfs(self._directory)
+        stats = self._space()
         return stats.f_favail if stats.f_files else None
 
     def lock(self) -> None:

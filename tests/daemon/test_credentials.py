@@ -80,13 +80,13 @@ async def test_invalid_certificate_files_leave_the_old_ones_in_use(
     assert "`key` does not belong to `cert`" in str(vars(caplog.records[0])["why"])
 
 
-def test_access_rules_are_reloaded_unless_the_file_is_invalid(node: RunningNode) -> None:
+async def test_access_rules_are_reloaded_unless_the_file_is_invalid(node: RunningNode) -> None:
     before = node.authorizer._callers
     node.file.write_text(TEXT + ANNA)
-    node.credentials.reload()
+    await node.credentials.reload()
     assert list(node.authorizer._callers) == ["anna"] != list(before)
     node.file.write_text("[access")
-    node.credentials.reload()
+    await node.credentials.reload()
     assert list(node.authorizer._callers) == ["anna"]
     with pytest.raises(Unauthenticated):
         node.authorizer.authenticate_bearer("Bearer anna")

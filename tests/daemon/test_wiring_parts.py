@@ -46,7 +46,7 @@ class Parts:
         self.server = Mock(stop=AsyncMock(), drain=AsyncMock())
         self.http, self.dns = Mock(close=AsyncMock()), Mock()
         self.links = Mock(start=AsyncMock(), close=AsyncMock(), connected={})
-        self.monitor = Mock(run=AsyncMock())
+        self.monitor = Mock(run=AsyncMock(), reloaded=AsyncMock())
         for module, name, result in (
             (wiring, "start_server", self.server),
             (wiring, "start_http", self.http),
@@ -196,6 +196,7 @@ async def test_a_reload_and_the_report_reach_every_part(parts, file):
     parts.links.connected = {n: SimpleNamespace(round_trip_ms=n) for n in (2, 7, 3)}
     async with await wiring.start_node(config, "n1", load_config=load, file=file) as node:
         node.reload()
+        await until(lambda: (parts.monitor.reloaded if file else load).called)
         report = node.coordinator.report()
     credentials = parts.made["NodeCredentials"]
     parts.NodeCredentials.assert_called_once_with(config, "n1", parts.made["Authorizer"], load)
