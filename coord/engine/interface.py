@@ -172,6 +172,11 @@ class EngineStatus:
         return self.sync_running_ms >= STALLED_MS
 
     @property
+    def hears_majority(self) -> bool:
+        """Unlike `quorum`, this also holds while slow disks prevent an election."""
+        return self.quorum or bool(self.awaited_disks)
+
+    @property
     def is_current(self) -> bool:
         """The node applies what a majority commits, or waits for disks together with it."""
         return self.knows_primaries or (self.quorum and not self.stalled)

@@ -34,6 +34,7 @@ from coord.interfaces import RandomSource
 from coord.node.apply_monitor import CHECK_MS, ApplyMonitor, PeerProgress, fallen_behind
 from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
+from coord.node.disk_warnings import describe_awaited
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
@@ -330,7 +331,7 @@ class Coordinator:
             await asyncio.sleep(scaled(QUORUM_CHECK_S))
 
     def _note_quorum(self) -> None:
-        quorum, now_s = self.status().quorum, asyncio.get_running_loop().time()
+        quorum, now_s = self.status().hears_majority, asyncio.get_running_loop().time()
         self._health_log.note_majority(quorum, now_s)
         if quorum:
             self._quorum_seen_s = now_s
@@ -394,9 +395,8 @@ class Coordinator:
     ) -> bytes:
         leader = self.status().leader
         if leader is None or (leader == self.name and not self.leading):
-            raise Unavailable(
-                "no leader is known: the cluster has no majority, or an election is in progress"
-            )
+            usual = "the cluster has no majority, or an election is in progress"
+            raise Unavailable(f"no leader is known: {self._describe_awaited() or usual}")
         if leader == self.name:
             return await self._forwarder.serve(method, request, actor, timeout_ms)
         if self.apply_monitor.behind:
@@ -447,6 +447,9 @@ class Coordinator:
             knows = vouching.knows_primaries(self.state)
             return replace(status, awaited_disks=disks, knows_primaries=knows)
         return status
+
+    def _describe_awaited(self) -> str:
+        return describe_awaited(self.status().awaited_disks)
 
     def log_tail(self) -> LogTail:
         return self._engine.log_tail(self.state.applied)
@@ -541,7 +544,7 @@ class Coordinator:
             error = outcome_unknown(request_id, "another call with this request id is in progress")
         else:
             del self._waiters.outcomes[request_id]
-            error = self._replica.give_up(request_id)
+            error = self._replica.give_up(request_id, self._describe_awaited())
         if not waiter.done():
             waiter.set_exception(error)
 
@@ -557,7 +560,7 @@ class Coordinator:
             async with asyncio.timeout(timeout_ms / 1000):
                 await waiter
         except TimeoutError:
-            raise no_majority(self.name) from None
+            raise no_majority(self.name, self._describe_awaited()) from None
         finally:
             self._waiters.barriers.pop(token, None)
             self._replica.cancel_barrier(token)

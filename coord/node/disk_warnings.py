@@ -1,6 +1,6 @@
 """Describes the problems of a node's disk, in the same words for the log and for status."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from coord.core.warnings import ClusterCode, StatusWarning
 from coord.engine.interface import STALLED_MS, DiskGrade
@@ -14,6 +14,12 @@ _LOW = (
     "it leads only if no node is better, and then refuses new groups, settings and scheduled "
     "operations. It stops when its journal cannot grow"
 )
+
+
+def describe_awaited(disks: Sequence[str]) -> str:
+    """Why nothing is committed, from `EngineStatus.awaited_disks`. Empty if there are none."""
+    noun = "disk" if len(disks) == 1 else "disks"
+    return f"the cluster is waiting for the {noun} of {', '.join(disks)}" if disks else ""
 
 
 def disk_warnings(report: peer_pb2.NodeReport) -> Iterator[StatusWarning]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
+from coord.node.disk_warnings import describe_awaited
 from coord.node.interface import Coordinator
 from coord.wire.api import duration_to_proto
 
@@ -31,6 +32,8 @@ class Freshness:
     draining: bool
     stalled_ms: int = 0
     """How long the node has waited for its disk, if that counts as a stall."""
+    awaited_disks: tuple[NodeName, ...] = ()
+    """As in `EngineStatus`, but only while the node is stalled or has no working leader."""
     knows_primaries: bool = False
     """As in `EngineStatus`."""
 
@@ -39,9 +42,9 @@ class Freshness:
         """As in the API's `Staleness`; "" if the state is current."""
         if self.waiting_for:
             return "first_start"
-        if self.stalled_ms and not self.knows_primaries:
+        if (self.stalled_ms or self.awaited_disks) and not self.knows_primaries:
             return "disk_stalled"
-        if not (self.quorum or self.knows_primaries):
+        if not self.quorum:
             return "no_majority"
         return "catching_up" if self.behind > BEHIND_ENTRIES else ""
 
@@ -53,6 +56,8 @@ class Freshness:
                 return f"first start: waiting for {', '.join(self.waiting_for)} to connect"
             case "no_majority":
                 return f"no contact with a majority of the nodes{_format_since(self.cut_off_ms)}"
+            case "disk_stalled" if self.awaited_disks:
+                return describe_awaited(self.awaited_disks)
             case "disk_stalled":
                 return f"waiting for a sync of its disk{_format_since(self.stalled_ms)}"
             case "catching_up":
@@ -70,6 +75,8 @@ class Freshness:
                 f"{', '.join(self.waiting_for)}: a new node needs all others to connect once. "
                 f"Start them; if they are running, see the nodes' logs"
             )
+        elif self.cause == "disk_stalled" and self.awaited_disks:
+            return disk_staleness(self.awaited_disks)
         else:
             verb = {"no_majority": "has had", "disk_stalled": "has been"}.get(self.cause, "is")
             message = (
@@ -85,18 +92,27 @@ class Freshness:
         )
 
 
+def disk_staleness(awaited_disks: tuple[NodeName, ...]) -> types_pb2.Staleness:
+    return types_pb2.Staleness(
+        cause="disk_stalled",
+        message=f"{describe_awaited(awaited_disks)}. A majority of the nodes answers, but changes "
+        "and failovers wait, so a primary shown here may have stopped. Check the storage",
+    )
+
+
 def measure_freshness(coordinator: Coordinator) -> Freshness:
     status = coordinator.status()
     applied = coordinator.header().applied_index
     newest = max([status.commit_index, *(node.applied_index for node in coordinator.nodes())])
     return Freshness(
         node=coordinator.name,
-        quorum=status.quorum,
-        cut_off_ms=0 if status.quorum else coordinator.since_quorum_ms(),
+        quorum=status.hears_majority,
+        cut_off_ms=0 if status.hears_majority else coordinator.since_quorum_ms(),
         behind=max(0, newest - applied),
         waiting_for=coordinator.waiting_for,
         draining=coordinator.draining,
         stalled_ms=status.sync_running_ms if status.stalled else 0,
+        awaited_disks=status.awaited_disks if status.stalled or not status.quorum else (),
         knows_primaries=status.knows_primaries,
     )
 

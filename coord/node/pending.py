@@ -75,11 +75,11 @@ class PendingRequests:
         request = self._requests.pop(request_id, None)
         return request is not None and request.unanswered > 0
 
-    def give_up(self, request_id: str, node: NodeName) -> CoordError:
+    def give_up(self, request_id: str, node: NodeName, cause: str = "") -> CoordError:
         """Stops sending a request that timed out at `node`. Returns the error for its caller."""
         if self._abandon(request_id):
-            return outcome_unknown(request_id, "no majority confirmed the request in time")
-        return no_majority(node)
+            return outcome_unknown(request_id, cause or "no majority confirmed the request in time")
+        return no_majority(node, cause)
 
     def _abandon(self, request_id: str) -> bool:
         """As `forget`, but a retry inherits the unanswered copies."""
@@ -158,7 +158,10 @@ def not_leader() -> CoordError:
     return NotLeader("this node is not the leader")
 
 
-def no_majority(node: NodeName) -> Unavailable:
+def no_majority(node: NodeName, cause: str = "") -> Unavailable:
+    """`cause`: why the majority stores nothing, if it answers."""
+    if cause:
+        return Unavailable(f"{cause}; nothing was changed: try again later", node=node)
     return Unavailable(
         f"node '{node}' got no majority of the cluster in time; nothing was changed: try another "
         "node",

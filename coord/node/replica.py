@@ -287,11 +287,11 @@ class Replica:
         self._batch_window.on_request(self._pending.request_count, now_ms)
         return not self._batch_window.is_open
 
-    def give_up(self, request_id: str) -> CoordError:
+    def give_up(self, request_id: str, cause: str = "") -> CoordError:
         """Stops sending a request that timed out. Returns the error for its caller."""
         # A decline that `finish` has not delivered yet must not become the answer to a retry.
         self._failed = [failed for failed in self._failed if failed[0] != request_id]
-        return self._pending.give_up(request_id, self.name)
+        return self._pending.give_up(request_id, self.name, cause)
 
     def read_barrier(self, token: int) -> None:
         """Requests a barrier. Once `Passed` has the token, the state includes everything that was

@@ -100,7 +100,7 @@ class Queries:
         unlisted = len(coordinator.state.groups) - len(names)
         groups = await self._describe(names, call.staleness)
         nodes = nodes_to_proto(coordinator)
-        quorum = coordinator.status().quorum
+        quorum = coordinator.status().hears_majority
         timing, too_slow = self._timing_monitor.evaluate() if self._timing_monitor else (None, [])
         any_failsafe = any(group.HasField("failsafe") for group in groups)
         reports = (*coordinator.nodes(), *coordinator.waiting_nodes())

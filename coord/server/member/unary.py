@@ -22,6 +22,7 @@ from coord.errors import (
     Unavailable,
     cause_text,
 )
+from coord.node.disk_warnings import describe_awaited
 from coord.node.interface import Coordinator
 from coord.server.member import outbox
 from coord.server.member.decode import decode_report, decode_taken
@@ -105,8 +106,10 @@ class UnaryHandler:
                 if request.HasField("loss"):
                     await report_loss(self._coordinator, request.loss, timeout_ms)
         except TimeoutError:
+            cause = describe_awaited(self._coordinator.status().awaited_disks)
+            cause = cause or f"no majority confirmed this within {timeout_ms} ms"
             raise OutcomeUnknown(
-                f"no majority confirmed this within {timeout_ms} ms; retry on this or another node",
+                f"{cause}; retry on this or another node",
                 leader=self._coordinator.header().leader or "",
             ) from None
         except (Rejected, Unavailable) as error:

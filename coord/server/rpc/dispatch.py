@@ -26,7 +26,8 @@ from coord.errors import (
     Unavailable,
     cause_text,
 )
-from coord.node.freshness import measure_freshness
+from coord.node.disk_warnings import describe_awaited
+from coord.node.freshness import disk_staleness, measure_freshness
 from coord.node.interface import Coordinator
 from coord.server.monitoring.timing import most_nodes_busy
 from coord.server.rpc.admission import Admission
@@ -149,6 +150,10 @@ class Dispatcher:
         if method not in LEADER_METHODS or self._coordinator.leading or too_new:
             return await self._run_locally(method, request, call)
         allows_stale = method in STALE_READ_METHODS
+        if allows_stale and (status := self._coordinator.status()).stalled and status.awaited_disks:
+            # This node would read the leader's answer only after its sync.
+            warning = describe_awaited(status.awaited_disks)
+            return await self._run_locally(method, request, replace(call, warning=warning))
         leader_ms = round(LEADER_TIMEOUT_MS * self._coordinator.timeout_factor)
         if method == "GetStatus" and most_nodes_busy(self._coordinator):
             leader_ms *= BUSY_FACTOR
@@ -165,6 +170,9 @@ class Dispatcher:
         except Unavailable as error:
             failure = error
         if not allows_stale:
+            cause = describe_awaited(self._coordinator.status().awaited_disks)
+            if cause and cause not in failure.message:
+                raise type(failure)(f"{cause}: {failure.message}", **failure.facts)
             raise failure
         warning = (
             f"no leader answers: showing the state of node {self._coordinator.name}, which may "
@@ -195,7 +203,12 @@ class Dispatcher:
         return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
 
     async def _handle_read(self, method: str, request: Message, call: AdminCall) -> bytes:
-        staleness = measure_freshness(self._coordinator).to_proto()
+        freshness = measure_freshness(self._coordinator)
+        staleness = freshness.to_proto()
+        disks = (self._coordinator.status() if call.warning else freshness).awaited_disks
+        if staleness is None and disks:
+            # The owners are known, which is enough for routing. The members' health is not.
+            staleness = disk_staleness(disks)
         if staleness is None and call.warning:
             staleness = types_pb2.Staleness(cause="no_leader", message=call.warning)
         try:
