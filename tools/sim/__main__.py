@@ -18,6 +18,7 @@ from tools.sim.runner import RunResult, failsafe_options
 
 LOG_EVERY_S = 5
 COMMAND = "scripts/simulate"
+KINDS = ("failsafe", "minority", "locks", "overload", "slow_disks", "vouching")
 clock = SystemClock()
 
 
@@ -76,6 +77,16 @@ def build_parser() -> argparse.ArgumentParser:
         action="store_true",
         help="let members take and release locks, in groups of their own and beside a service",
     )
+    kind.add_argument(
+        "--slow-disks",
+        action="store_true",
+        help="slow down or stall the disks of most or all nodes; no primary may lose its term",
+    )
+    kind.add_argument(
+        "--vouching",
+        action="store_true",
+        help="let the nodes vouch for every heartbeat, under the faults of an ordinary run",
+    )
     parser.add_argument(
         "--shrink",
         action="store_true",
@@ -105,7 +116,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = build_parser().parse_args(arguments)
     if args.mutants is not None:
         return _run_mutants(args)
-    campaign = Campaign(args.config, args.failsafe, args.minority, args.locks, args.overload)
+    campaign = Campaign(args.config, **{kind: getattr(args, kind) for kind in KINDS})
     try:
         campaign.options("1")
     except ConfigError as error:
@@ -209,9 +220,9 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: RunResu
     command = f"{COMMAND} --from {result.seed} --seeds 1"
     if args.config:
         command += f" --config {args.config}"
-    for kind in ("failsafe", "minority", "locks", "overload"):
+    for kind in KINDS:
         if getattr(args, kind):
-            command += f" --{kind}"
+            command += f" --{kind.replace('_', '-')}"
     if args.shrink and args.faults is None:
         kept = shrink(
             campaign, result, lambda line: print(f"  {line}", file=sys.stderr, flush=True)

@@ -14,7 +14,15 @@ from tools.sim.checks.overload import overload_options
 from tools.sim.env.rng import SimRandomSource
 from tools.sim.faults.catalog import FAULTS
 from tools.sim.options import Options, maybe_trouble_minority, options_from_config
-from tools.sim.runner import RunResult, Simulation, failsafe_options, lock_options, minority_options
+from tools.sim.runner import (
+    RunResult,
+    Simulation,
+    disk_options,
+    failsafe_options,
+    lock_options,
+    minority_options,
+    vouching_options,
+)
 
 SHRINK_RUNS = 300
 """The most runs spent on shrinking one failure: a few minutes."""
@@ -34,6 +42,10 @@ class Campaign:
     """Only runs with `GroupOptions.locks`."""
     overload: bool = False
     """Only runs whose nodes are short of CPU."""
+    slow_disks: bool = False
+    """Only the checks of `checks.slow_disks`."""
+    vouching: bool = False
+    """Only runs with `Options.always_vouch`."""
 
     def options(self, seed: str) -> Options | None:
         if self.failsafe:
@@ -44,6 +56,10 @@ class Campaign:
             return overload_options(seed)
         if self.locks:
             return lock_options(seed)
+        if self.slow_disks:
+            return disk_options(seed)
+        if self.vouching:
+            return vouching_options(seed)
         if self.config is None:
             return None
         rng = SimRandomSource(f"{seed}/options")

@@ -118,6 +118,10 @@ class Options:
     """The nodes have limited CPU, and the run ends with this one of `checks.overload`."""
     clock_rounds: int = 0
     """The rounds of `check_clocks`, which follows that phase."""
+    always_vouch: bool = False
+    """A node asks the others to vouch for every heartbeat, as soon as it arrives."""
+    disk_check: str = ""
+    """The run ends with this one of `checks.slow_disks` or `checks.vouching_races`."""
 
     def __str__(self) -> str:
         groups = ", ".join(

@@ -56,7 +56,8 @@ def repair_all(sim: FaultContext) -> None:
         node.disk.failing = set()
         node.disk.cut_power_after(None)
         node.disk.capacity_bytes = 1 << 30
-        node.sync_ms = SYNC_MS
+        node.sync_ms, node.stalled_until_us = SYNC_MS, 0
+        node.unlogged.clear()
         node.thaw()
         node.start()
     for member in [member for member in sim.members if member.host != member.name]:
@@ -89,6 +90,7 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
     nodes = [node for node in sim.nodes if node.status != SPARE]
     problems = [problem for node in nodes for problem in _lag(node, leader)]
     state = leader.replica.state
+    problems += sim.checker.vouching.find_unapplied(state)
     for plan in sim.options.groups:
         group = state.groups.get(plan.name)
         if group is None or group.deleting:

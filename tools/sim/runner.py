@@ -13,8 +13,10 @@ from tools.sim.checks.outage import check_outage
 from tools.sim.checks.overload import OVERLOADS
 from tools.sim.checks.rollback import check_rollback
 from tools.sim.checks.safety import SafetyChecker
+from tools.sim.checks.slow_disks import SLOW_DISKS
 from tools.sim.checks.stability import check_stability
 from tools.sim.checks.transfer import check_transfer
+from tools.sim.checks.vouching_races import RACES
 from tools.sim.cluster.agent import SimAgent
 from tools.sim.cluster.bindings import bind_to_simulator
 from tools.sim.cluster.cpu import LimitedNode
@@ -27,7 +29,12 @@ from tools.sim.env.clock import MS, SECOND, MachineClock, World
 from tools.sim.env.network import Network, StaleReplies
 from tools.sim.env.rng import SimRandomSource
 from tools.sim.faults.admin import undo_admin_changes
-from tools.sim.faults.catalog import EXTRA_FAILSAFE_FAULTS, FAILSAFE_RUN_FAULTS, FAULTS
+from tools.sim.faults.catalog import (
+    EXTRA_FAILSAFE_FAULTS,
+    EXTRA_VOUCHING_FAULTS,
+    FAILSAFE_RUN_FAULTS,
+    FAULTS,
+)
 from tools.sim.faults.membership import is_fully_redundant
 from tools.sim.faults.minority import TROUBLES
 from tools.sim.options import (
@@ -58,6 +65,7 @@ DIRECTED_SHARE = 0.4
 """The fraction of a `--failsafe` campaign's runs that are one of `DIRECTED_RUNS`."""
 TROUBLE_EVERY_LEASES = 0.5
 """Most of these attempts find that no further node may be troubled."""
+DISK_CHECKS = {**SLOW_DISKS, **RACES}
 
 
 @dataclass(slots=True)
@@ -76,6 +84,8 @@ class RunResult:
     """See `FailsafeChecker` for both."""
     healthy_primary_s: float = 0
     """See `MinorityPhase.primary_s`."""
+    vouched: int = 0
+    """Heartbeats for which a majority has vouched."""
     sparse_faults: bool = False
     cpu_s: float = 0
 
@@ -113,6 +123,34 @@ def lock_options(seed: str) -> Options:
     return use_locks(ordinary_options(seed), SimRandomSource(f"{seed}/lock options"))
 
 
+def vouching_options(seed: str) -> Options:
+    """A run of a `--vouching` campaign. Its `lease_max` leaves time for vouching, and its faults
+    are rare enough for sessions to last."""
+    takes_locks = SimRandomSource(f"{seed}/vouching options").happens(0.25)
+    options = replace((lock_options if takes_locks else ordinary_options)(seed), always_vouch=True)
+    if options.brief_outages:
+        return options
+    return replace(
+        options,
+        faults=options.faults + tuple(EXTRA_VOUCHING_FAULTS),
+        settings=replace(options.settings, lease_max_ms=3 * options.settings.lease_max_ms),
+        fault_every_s=max(options.fault_every_s, 0.3 * options.time_scale),
+        minority_leases=0,
+    )
+
+
+def disk_options(seed: str, check: str = "") -> Options:
+    """A run of a `--slow-disks` campaign, or one with the given one of `DISK_CHECKS`."""
+    check = check or SimRandomSource(f"{seed}/disk options").one_of(list(SLOW_DISKS))
+    options = replace(minority_options(seed), minority_leases=0, clock_rounds=0, disk_check=check)
+    spec = replace(options.groups[0].spec, lease_ms=options.settings.lease_default_ms)
+    groups = tuple(replace(plan, spec=spec) for plan in options.groups)
+    if check in RACES:
+        options = replace(options, nodes=options.nodes[:3], agents=0, snapshot_every=5)
+        return replace(options, groups=groups[:1], always_vouch=True)
+    return replace(options, groups=groups, settings=replace(options.settings, lease_max_ms=60_000))
+
+
 def failsafe_options(seed: str) -> Options:
     """A run of a `--failsafe` campaign."""
     options, rng = dense_failsafe_options(seed), SimRandomSource(f"{seed}/directed run")
@@ -141,7 +179,7 @@ class Simulation:
         self._catalog = (
             FAILSAFE_RUN_FAULTS
             if self.options.failsafe_only
-            else {**FAULTS, **EXTRA_FAILSAFE_FAULTS}
+            else {**FAULTS, **EXTRA_FAILSAFE_FAULTS, **EXTRA_VOUCHING_FAULTS}
         )
         self.seed = seed
         self.world = World()
@@ -303,6 +341,8 @@ class Simulation:
                 self.trace(f"overload: {self.options.overload}")
                 self.faults += 1
                 result.liveness_failures = OVERLOADS[self.options.overload](self)
+            if self.options.disk_check and not (violations or result.liveness_failures):
+                result.liveness_failures = self._check_disks()
             if self.options.clock_rounds and not (violations or result.liveness_failures):
                 result.liveness_failures = self._check_clocks()
         result.virtual_s = self.world.now_us / SECOND
@@ -310,6 +350,7 @@ class Simulation:
         result.faults_in_failsafe = self._faults_in_failsafe
         result.extensions = self.checker.failsafe.extensions
         result.takeovers = self.checker.failsafe.takeovers
+        result.vouched = self.checker.vouching.acks
         result.violations = violations
         if result.violations:
             result.liveness_failures = []
@@ -369,6 +410,12 @@ class Simulation:
             self.rng = self._root.child("transfer")
             check_transfer(self, phase)
         return phase.failures, phase.primary_s
+
+    def _check_disks(self) -> list[str]:
+        self.trace(f"disk check: {self.options.disk_check}")
+        self.faults += 1
+        self.rng = self._root.child("disks")
+        return DISK_CHECKS[self.options.disk_check](self)
 
     def _check_clocks(self) -> list[str]:
         problems = self._recover(self.checker.violations)

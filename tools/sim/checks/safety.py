@@ -29,6 +29,7 @@ from tools.sim.checks.elections import ElectionChecker
 from tools.sim.checks.failsafe import FailsafeChecker
 from tools.sim.checks.grants import GrantChecker
 from tools.sim.checks.outcomes import OutcomeChecker
+from tools.sim.checks.vouching import VouchingChecker
 from tools.sim.cluster.identity import DAMAGED, ROLLED_BACK
 from tools.sim.cluster.member import SimMember
 from tools.sim.cluster.node import SimNode
@@ -94,6 +95,7 @@ class SafetyChecker:
     grants: GrantChecker = field(init=False)
     failsafe: FailsafeChecker = field(init=False)
     outcomes: OutcomeChecker = field(init=False)
+    vouching: VouchingChecker = field(init=False)
     _elections: ElectionChecker = field(init=False)
 
     def __post_init__(self) -> None:
@@ -101,6 +103,7 @@ class SafetyChecker:
         self.failsafe = FailsafeChecker(
             self.world, self.members, self.fail, excess_drift=self.excess_drift
         )
+        self.vouching = VouchingChecker(self.world, self.fail, excess_drift=self.excess_drift)
         self.outcomes = OutcomeChecker(self.fail)
         self._elections = ElectionChecker(self.fail)
 
@@ -111,6 +114,7 @@ class SafetyChecker:
         """Resets the log records when a new cluster is restored from a backup. Pending requests
         will be sent again. Past grants and the members' leases still count."""
         self.grants.restored()
+        self.vouching.restored()
         for name in LOG_RECORDS:
             setattr(self, name, type(getattr(self, name))())
         self._elections = ElectionChecker(self.fail)
@@ -180,6 +184,7 @@ class SafetyChecker:
                 self.rollback_unnoticed = False
             self.failsafe.applied(events, state, outdated=self.rollback_unnoticed)
             self._check_new_events(events, state)
+            self.vouching.applied(events)
             if not self.rollback_unnoticed:
                 self.grants.applied(entry, events, state)
 
@@ -298,7 +303,7 @@ class SafetyChecker:
     # ---- members ----
 
     def acked(self, session: SessionId, sequence: int) -> None:
-        """A heartbeat is acknowledged only after it is committed (I4)."""
+        """Without vouching, a heartbeat is acknowledged only after it is committed (I4)."""
         if self._committed_heartbeats.get(self._sessions.get(session, 0), -1) < sequence:
             self.fail(f"heartbeat {sequence} was acknowledged but is in no committed entry")
 

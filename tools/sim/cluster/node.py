@@ -6,11 +6,13 @@ from typing import Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
-from coord.core.ids import NodeName
+from coord.core.ids import NodeName, SessionId
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Roster
+from coord.core.planning.ranking import Report
 from coord.core.receipts import KEY_BYTES
 from coord.core.state import Group, Outcome, Slot, State
+from coord.core.vouching import Voters
 from coord.daemon import quarantine
 from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
@@ -18,11 +20,14 @@ from coord.engine.storage.journal import Journal
 from coord.errors import ConfigError, CoordError, StorageError
 from coord.interfaces import NodeMs
 from coord.node.replica import Replica, SnapshotJob
+from coord.node.vouching.exchange import Acks
+from coord.node.vouching.slow_disks import SlowDisks
 from coord.node.waiters import Waiters
 from coord.server.member.last_holders import LastHolders
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
+from tools.sim.checks.vouching import Taken, VouchingChecker
 from tools.sim.cluster.checked_planner import CheckedPlanner
 from tools.sim.cluster.identity import ACTIVE, DAMAGED, SPARE, SimIdentity
 from tools.sim.env.clock import MS, SECOND, MachineClock, World
@@ -47,6 +52,8 @@ SYNC_MS = 0.5
 
 class NodeWatcher(Protocol):
     """Receives the lifecycle events and applied entries of all nodes."""
+
+    vouching: VouchingChecker
 
     def fail(self, violation: str) -> None: ...
 
@@ -76,6 +83,13 @@ class WatchedReplica(Replica):
         events = super()._apply(entry)
         self.on_applied(entry, events)
         return events
+
+
+class NoFastDisks(SlowDisks):
+    """For `Options.always_vouch`."""
+
+    def has_fast_majority(self, voters: Voters, now_ms: int) -> bool:
+        return False
 
 
 class CrashOnError:
@@ -126,6 +140,10 @@ class SimNode:
         self.address = "production"
         """Its file gives all nodes this address. Only receipts use it, in runs with a rollback."""
         self.sync_ms = SYNC_MS
+        self.stalled_until_us = 0
+        """No sync that begins earlier ends before this time."""
+        self.unlogged: set[str] = set()
+        """The members whose heartbeats are lost on the way from this node to the log."""
         self.snapshot_padding = b""
         """Appended to each snapshot, to make it as large as that of a real cluster."""
         self._world = world
@@ -219,7 +237,9 @@ class SimNode:
             addresses=addresses if options.rollback else None,
             incarnation=self.identity.incarnation,
         )
-        self.replica.vouching.acknowledge = self.waiters.acknowledge_vouched
+        self.replica.vouching.acknowledge = self._acknowledge_vouched
+        if options.always_vouch:
+            self.replica.vouching.disks = NoFastDisks(self.name, self.engine.poll_ms)
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
         self.replica.leader.context.new_planner = partial(CheckedPlanner, fail=self._watcher.fail)
@@ -328,6 +348,7 @@ class SimNode:
                 self._finish(ready)
 
             sync_ms = self.sync_ms * self._rng.between(0.5, 1.5)
+            sync_ms += max(0, self.stalled_until_us - self._world.now_us) / MS
             self._later(sync_ms, synced)
             if sync_ms > self.engine.poll_ms:
                 self._later(self.engine.poll_ms, poll)
@@ -454,6 +475,24 @@ class SimNode:
                 self.wake()
 
     # ---- client requests: models the server ----
+
+    def heartbeat(self, session: SessionId, sequence: int, report: Report, taken: Taken) -> None:
+        replica, state = self.replica, self.replica.state
+        live = state.sessions[state.handles[session]] if session in state.handles else None
+        if live:
+            self._watcher.vouching.received(live, sequence, taken)
+        if live and live.member in self.unlogged:
+            replica.vouching.add_heartbeat(state, live.handle, sequence, report, taken)
+        else:
+            replica.heartbeat(session, sequence, report, taken)
+        if live and self._options.always_vouch:
+            for peer, envelope in replica._run_vouching(sync_running_ms=live.ttl_ms):
+                self._network.send(self.name, peer, envelope)
+
+    def _acknowledge_vouched(self, acks: Acks) -> None:
+        for handle, sequence in acks:
+            self._watcher.vouching.vouched(handle, sequence)
+        self.waiters.acknowledge_vouched(acks)
 
     def submit(
         self,

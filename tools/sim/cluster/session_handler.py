@@ -159,7 +159,7 @@ class SessionHandler(MemberStream):
         self._received[session] = max(heartbeat.sequence, self._received.get(session, 0))
         if heartbeat.taken:
             self._taken[session, heartbeat.sequence] = list(decode_taken(heartbeat))
-        self._node.replica.heartbeat(
+        self._node.heartbeat(
             session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
         )
 

@@ -19,6 +19,7 @@ from tools.sim.faults.restore import (
     restore_from_backup,
     restore_from_before_failsafe,
 )
+from tools.sim.faults.vouching import VOUCHING_FAULTS
 from tools.sim.faults.wall_clocks import wall_clocks_jump_during_a_pause
 
 BASIC_FAULTS: dict[Fault, float] = {
@@ -64,6 +65,8 @@ EXTRA_FAILSAFE_FAULTS = _by_name(
     {fault: min(weight, 3) for fault, weight in FAILSAFE_FAULTS.items()}
 )
 """Added in ordinary runs that have a group in failsafe mode."""
+EXTRA_VOUCHING_FAULTS = _by_name(VOUCHING_FAULTS)
+"""Added in the runs of a `--vouching` campaign."""
 FAILSAFE_RUN_FAULTS = _by_name(
     FAILSAFE_FAULTS
     | {

@@ -28,6 +28,7 @@ from tools.sim.mutants import (
     raft,
     receipts,
     settings,
+    vouching,
 )
 from tools.sim.mutants.base import Mutant
 from tools.sim.options import Options
@@ -53,6 +54,7 @@ MODULES = (
     clocks,
     minority,
     overload,
+    vouching,
 )
 
 
