@@ -58,8 +58,9 @@ async def main():
         terms = [member.term() for member in members]
         await asyncio.sleep(2)  # The lock is renewed every second.
         print("holding")
-        while lock.is_held() and terms == [member.term() for member in members]:
-            await asyncio.sleep(0.02)
+        with contextlib.suppress(asyncio.CancelledError):  # A lost lock cancels its block.
+            while lock.is_held() and terms == [member.term() for member in members]:
+                await asyncio.sleep(0.02)
         print("lost:", lock.is_held(), terms, [member.term() for member in members])
         os._exit(1)
 
