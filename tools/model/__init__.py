@@ -1,1 +1,1 @@
-"""The Spin model of failsafe mode, and the command that checks it."""
+"""The Spin models of failsafe mode and vouching, and the command that checks them."""

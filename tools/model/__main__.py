@@ -7,11 +7,13 @@ import click
 
 from tools.model.checks import CHECKS, SpinError, run_check
 
+NAMES = [*sorted({check.model for check in CHECKS}), *(check.name for check in CHECKS)]
+
 
 @click.command()
-@click.argument("names", nargs=-1, type=click.Choice([check.name for check in CHECKS]))
+@click.argument("names", nargs=-1, type=click.Choice(NAMES))
 def main(names: tuple[str, ...]) -> None:
-    """Check the model of failsafe mode; by default, in all configurations.
+    """Check the named models or configurations; by default, all.
 
     With all rules, no state may have two primaries. With one rule removed, Spin must find one.
     """
@@ -19,7 +21,7 @@ def main(names: tuple[str, ...]) -> None:
         raise click.ClickException("Spin and a C compiler are required: apt install spin gcc")
     unexpected = 0
     for check in CHECKS:
-        if names and check.name not in names:
+        if names and check.name not in names and check.model not in names:
             continue
         try:
             result = run_check(check)
@@ -29,7 +31,7 @@ def main(names: tuple[str, ...]) -> None:
         unexpected += not expected
         found = "two primaries" if result.two_primaries else "safe"
         verdict = "" if expected else "  UNEXPECTED"
-        click.echo(f"{check.name:<22} {found:<14} {result.states:>11,} states{verdict}")
+        click.echo(f"{check.name:<28} {found:<14} {result.states:>11,} states{verdict}")
     sys.exit(1 if unexpected else 0)
 
 

@@ -1,12 +1,12 @@
-"""The configurations in which the model is checked, and how Spin is run on one of them."""
+"""The configurations in which the models are checked, and how Spin is run on one of them."""
 
 import re
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-MODEL = Path(__file__).with_name("failsafe.pml")
 MEMORY_MB = 6_000
 
 
@@ -17,6 +17,7 @@ class Check:
     """The model's bounds, separated by spaces."""
     without: str = ""
     """The rule that is removed. Spin must then find two primaries."""
+    model: str = "failsafe"
 
 
 JOIN = "TERMS=3 JOINS=1"
@@ -29,7 +30,7 @@ STOP = "TERMS=2 JOINS=1 STOPS=1 LIMIT=5"
 STOP_AND_REBOOT = f"{STOP} CLONE"
 REPLACE = f"{STOP} CLONE EARLIER"
 RETURN = "TERMS=2 JOINS=2 CLONE EARLIER"
-CHECKS = (
+FAILSAFE = (
     Check("failovers", "TERMS=3"),
     Check("restart", RESTART),
     Check("join", JOIN),
@@ -68,6 +69,34 @@ CHECKS = (
 )
 
 
+def _vouching(name: str, defines: str, rules: str = "") -> Iterator[Check]:
+    """A configuration with all rules, and then without each of `rules`."""
+    yield Check(f"vouching-{name}", defines, model="vouching")
+    for rule in rules.split():
+        yield Check(f"vouching-no-{rule.lower().replace('_', '-')}", defines, rule, "vouching")
+
+
+VOUCHING = (
+    *_vouching(
+        "expiry",
+        "EVENTS=RENEW",
+        "VOUCH_MAJORITY CONSENT_MAJORITY CONSENT_INDEX VOUCH_WAIT COMPARISON",
+    ),
+    *_vouching("late-request", "EVENTS=RENEW+BEHIND LEASE=3 ENTRIES=3", "OWN_ARRIVAL"),
+    *_vouching("five-nodes", "EVENTS=0 N=5 ENTRIES=3"),
+    *_vouching("new-leader", "EVENTS=RENEW+TRUNCATE", "ASKER_APPLIED"),
+    *_vouching("restart", "EVENTS=RENEW+RESTART", "START_INDEX START_WAIT CONSENT_APPLIED"),
+    *_vouching("damage", "EVENTS=RENEW+DAMAGE+SNAPSHOT ENTRIES=3", "ABSTENTION"),
+    *_vouching("forced", "EVENTS=FORCE+SNAPSHOT", "LIVE_SESSION LOG_SCAN SNAPSHOT_CHECK"),
+    *_vouching("claim", "EVENTS=RENEW+CLAIM ENTRIES=3", "FIRST_RENEWAL"),
+    *_vouching("upgrade", "EVENTS=RENEW+LEVEL", "LEVEL_INDEX"),
+    *_vouching("restore", "EVENTS=RENEW+RESTORE LEASE=2 ENTRIES=3", "RESTORE_LIMIT"),
+    *_vouching("grow", "EVENTS=ROSTER GROW ENTRIES=5", "SAME_VOTERS PRESENT_CONSENT"),
+    *_vouching("shrink", "EVENTS=ROSTER+TRUNCATE ENTRIES=5", "ROSTER_WAIT"),
+)
+CHECKS = FAILSAFE + VOUCHING
+
+
 @dataclass(frozen=True, slots=True)
 class Result:
     two_primaries: bool
@@ -80,15 +109,22 @@ class SpinError(Exception):
 
 def run_check(check: Check) -> Result:
     """Searches all states, or until the first violation. Raises SpinError."""
-    defines = [*check.defines.split(), *([f"WITHOUT_{check.without}"] if check.without else [])]
-    options = ("-O1", "-w", "-DSAFETY", "-DNOREDUCE", "-DBFS", f"-DMEMLIM={MEMORY_MB}")
+    model, defines = Path(__file__).with_name(f"{check.model}.pml"), check.defines.split()
+    if check.without:
+        # One model tests for the rule in the preprocessor, the other in expressions.
+        defines += [f"WITHOUT_{check.without}", f"WITHOUT={check.without}"]
+    options = ["-w", "-DSAFETY", "-DNOREDUCE", f"-DMEMLIM={MEMORY_MB}"]
+    if check.model == "failsafe":
+        options += ["-O1", "-DBFS"]  # Spin refuses BFS for a model with hidden variables.
+    elif not check.without:
+        options.append("-O1")  # A violation is found in less time than optimizing takes.
     with tempfile.TemporaryDirectory(prefix="coord-model-") as folder:
-        _run(folder, "spin", "-a", *(f"-D{define}" for define in defines), str(MODEL))
+        _run(folder, "spin", "-a", *(f"-D{define}" for define in defines), str(model))
         _run(folder, "gcc", *options, "-o", "pan", "pan.c")
         output = _run(folder, "./pan", "-w25")
     states = re.search(r"([\d.e+]+) states, stored", output)
     violated = re.search(r"assertion violated .*running", output) is not None
-    complete = "errors: 0" in output and "Search not completed" not in output
+    complete = "errors: 0" in output and not re.search("Search not completed|too small", output)
     if states is None or not (violated or complete):
         raise SpinError(output)
     return Result(violated, int(float(states[1])))
