@@ -63,7 +63,8 @@ class Zone:
         """`servers` are the addresses of the nodes' DNS ports."""
         self._coordinator = coordinator
         self._hosts = hosts
-        dns.rdata.load_all_types()  # Or a query would wait for an import, and so for a disk.
+        # Otherwise a query would wait for an import, and so for a disk.
+        dns.rdata.load_all_types()  # type: ignore[no-untyped-call]
         self._servers = _parse_addresses(servers)
         first = self._servers[0].target if self._servers else ZONE
         # The last number is the TTL for negative caching. No server copies the zone.
