@@ -3,7 +3,7 @@
 import pytest
 
 from tools.sim.campaign import Campaign
-from tools.sim.mutants import vouching
+from tools.sim.mutants import core, vouching
 from tools.sim.mutants.catalog import mutants_in, run_mutant
 from tools.sim.runner import Simulation, disk_options
 
@@ -24,7 +24,9 @@ def test_vouching_for_every_heartbeat_is_safe_under_faults():
     assert result.vouched > 20
 
 
-@pytest.mark.parametrize("mutant", mutants_in(vouching), ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize(
+    "mutant", [*mutants_in(vouching), core.expiry_unchecked], ids=lambda mutant: mutant.name
+)
 def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
     outcome = run_mutant(mutant, ["1", "2", "3"])
     assert outcome.result is not None, outcome.description

@@ -11,6 +11,7 @@ from coord.core import receipts
 from coord.core.commands import Note
 from coord.node.receipts import Shown
 from coord.store.v1 import peer_pb2
+from tools.sim.checks.vouching import VouchingChecker
 from tools.sim.cluster.node import SimNode
 from tools.sim.env.clock import MS
 from tools.sim.env.network import Network
@@ -22,6 +23,9 @@ ELECTIONS_MAX = 40
 
 class _Unchecked:
     """The watcher of the copy, whose log is meant to differ."""
+
+    def __init__(self, sim: FaultContext) -> None:
+        self.vouching = VouchingChecker(sim.world, self.fail, excess_drift=False)
 
     def fail(self, *arguments: object, **named: object) -> None:
         pass
@@ -59,7 +63,7 @@ def check_copy(sim: FaultContext) -> list[str]:
 
 def _start_copy(sim: FaultContext, node: SimNode, network: Network, *, moved: bool) -> SimNode:
     rng = sim.rng.child(f"copy of {node.name}")
-    new = SimNode(node.name, sim.world, network, node.clock, rng, sim.options, _Unchecked())
+    new = SimNode(node.name, sim.world, network, node.clock, rng, sim.options, _Unchecked(sim))
     new.disk, new.identity = node.disk.copy(), copy(node.identity)
     new.status, new.settings = node.status, node.settings
     new.address = "test" if moved else node.address

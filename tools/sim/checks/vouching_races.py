@@ -40,6 +40,9 @@ class _Race:
                 return
             self.run(1)
 
+    def has_consent(self) -> bool:
+        return self.session.handle in self.voter.replica.vouching.voter._consented
+
     def bypass_leader(self) -> None:
         self.sim.network.separate(self.primary.host, [self.leader.name, self.voter.name])
         self.sim.network.separate(self.asker.name, [self.leader.name])
@@ -81,13 +84,25 @@ def _voters_removed(race: _Race) -> None:
 
 def _heartbeat_after_consent(race: _Race, *, restarts: bool = False) -> None:
     race.kill_primary()
-    race.run_until(lambda: race.session.handle in race.voter.replica.vouching.voter._consented)
+    race.run_until(race.has_consent)
     race.delay_leader()
     if restarts:
         race.run(DELAY_MS / 4)
         race.voter.crash(power=False)
         race.voter.start()
     race.deliver_late_heartbeats()
+
+
+def _renewal_before_expiry(race: _Race) -> None:
+    """The leader logs a renewal while the consent is on its way."""
+    race.kill_primary()
+    race.sim.network.path_delays_ms[race.voter.name, race.leader.name] = DELAY_MS
+    race.run_until(race.has_consent)
+    race.run(DELAY_MS / 2)
+    race.leader.heartbeat(race.session.id, 1000, NO_REPORT, ())
+    race.run(race.session.ttl_ms / 2)
+    if race.session.handle not in race.leader.replica.state.sessions:
+        race.sim.checker.fail(f"session {race.session.handle} expired despite a later renewal")
 
 
 def _heartbeat_after_failover(race: _Race) -> None:
@@ -128,8 +143,11 @@ _STEPS: dict[str, Callable[[_Race], None]] = {
     "voters removed": _voters_removed,
     "heartbeat after consent": _heartbeat_after_consent,
     "heartbeat after consent and restart": partial(_heartbeat_after_consent, restarts=True),
+    "renewal before expiry": _renewal_before_expiry,
     "heartbeat after failover": _heartbeat_after_failover,
     "taken not logged": _taken_not_logged,
     "taken not logged, all restart": partial(_taken_not_logged, restarts=True),
 }
-RACES = {name: partial(_check, steps) for name, steps in _STEPS.items()}
+RACES: dict[str, Callable[[FaultContext], list[str]]] = {
+    name: partial(_check, steps) for name, steps in _STEPS.items()
+}

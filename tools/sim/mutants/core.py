@@ -22,7 +22,6 @@ from coord.engine.storage import identity
 from coord.node import replica
 from tools.sim.cluster import identity as sim_identity
 from tools.sim.faults import restore
-from tools.sim.mutants import node as node_mutants
 from tools.sim.mutants.base import HANDOVERS, MEMBERS, mutant
 from tools.sim.patches import Original, Patches
 
@@ -31,13 +30,9 @@ from tools.sim.patches import Original, Patches
 
 @mutant(
     "an expiry is ignored if the session was renewed after the decision",
-    faults=("kill_leader", "isolate_node", "slow_network", "cut_one_path"),
+    disk_check="renewal before expiry",
 )
 def expiry_unchecked(patches: Patches) -> None:
-    """A leader that has caught up knows every acknowledged heartbeat. The compare-and-set protects
-    against the others, so this mutant also lets leaders decide before catching up."""
-    node_mutants.decide_before_catching_up(patches)
-
     def transfer(txn: Any, command: Transfer) -> Any:
         renewed = txn.state.renewed
         endings = tuple(

@@ -4,6 +4,7 @@ from typing import Any
 
 from coord.client.lease.records import Lease
 from coord.client.transport import hedging
+from coord.core.vouching import Voter
 from coord.engine import window
 from coord.engine.raft import snapshot_transfer
 from coord.engine.raft.backoff import Backoff
@@ -31,7 +32,9 @@ def low_disk_refuses_renewals(patches: Patches) -> None:
 
 @mutant("a leader with a slow disk hands over", troubles=("disk_slow",))
 def slow_disk_keeps_leader(patches: Patches) -> None:
-    """Its followers are as patient as they can become. An election would hide the defect."""
+    """Its followers are as patient as they can become, and nobody vouches. An election or
+    vouching would hide the defect."""
+    patches.replace(Voter, "vouch", lambda *_: False)
 
     def timeout_s(original: Original, self: Backoff) -> Any:
         self.extra_s = self.overload_s = self.limit_s

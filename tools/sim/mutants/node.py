@@ -8,17 +8,15 @@ from coord.core import leases
 from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
-from coord.engine.interface import LeaderStatus
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
-from coord.node.leader.leadership import LeaderPhase
-from coord.node.leader.role import Leader
 from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
 from tools.sim.cluster.node import SimNode
 from tools.sim.mutants.base import mutant
+from tools.sim.mutants.vouching import ignore_change
 from tools.sim.patches import Original, Patches
 
 FIRST_MS = 50
@@ -33,7 +31,9 @@ FIRST_MS = 50
     faults=("kill_leader", "cut_power_to_all_nodes", "kill_node"),
 )
 def no_lease_wait_on_restart(patches: Patches) -> None:
-    """Sessions loaded from disk count as last renewed long ago."""
+    """Sessions loaded from disk count as last renewed long ago. The wait before a node's first
+    consent would hide that."""
+    ignore_change(patches, at_start=True)
 
     def long_ago(held_ms: int) -> int:
         return -(1 << 40) if held_ms < FIRST_MS else held_ms
@@ -87,18 +87,6 @@ def stale_receive_time(patches: Patches) -> None:
         return ready
 
     patches.wrap(Replica, "step", step)
-
-
-def decide_before_catching_up(patches: Patches) -> None:
-    def follow(
-        original: Original, self: Leader, status: LeaderStatus, state: Any, now_ms: int
-    ) -> Any:
-        result = original(self, status, state, now_ms)
-        if self._leadership and self.phase is not LeaderPhase.ACTIVE and state.settings.cluster_id:
-            self._leadership._activate(state)
-        return result
-
-    patches.wrap(Leader, "update_phase", follow)
 
 
 @mutant(

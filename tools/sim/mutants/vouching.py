@@ -98,7 +98,7 @@ def consents_within_lease(patches: Patches) -> None:
 # ---- rule 5 ----
 
 
-def _ignore_change(patches: Patches, *, at_start: bool) -> None:
+def ignore_change(patches: Patches, *, at_start: bool) -> None:
     def follow(original: Original, self: Voter, *args: Any) -> None:
         starts, before_ms = not self.voters.id, self._changed_ms
         original(self, *args)
@@ -110,12 +110,12 @@ def _ignore_change(patches: Patches, *, at_start: bool) -> None:
 
 @mutant("a node's start counts as vouching", disk_check="voter restarts")
 def restart_forgets_vouching(patches: Patches) -> None:
-    _ignore_change(patches, at_start=True)
+    ignore_change(patches, at_start=True)
 
 
 @mutant("a change of the nodes counts as vouching", disk_check="voters removed")
 def new_voters_consent_at_once(patches: Patches) -> None:
-    _ignore_change(patches, at_start=False)
+    ignore_change(patches, at_start=False)
 
 
 # ---- reports ----
