@@ -480,11 +480,15 @@ class Coordinator:
             self.apply_monitor.check(self.state.applied, (), peers_needed=0, sync_ms=0)
             return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
-        all_wait = bool(self._replica.vouching.awaited_disks())
+        status = self.status()
+        # While commits wait for disks, a peer is ahead only if it has got on without this node.
+        logged = status.last_index if status.awaited_disks else 0
         peers = [
-            # A peer that waits for disks too is no better for clients, however far it has come.
+            # A peer whose disk hangs is no better for clients, however far it has come.
             PeerProgress(
-                0 if all_wait or report.sync_running_ms >= STALLED_MS else report.applied_index,
+                0
+                if report.sync_running_ms >= STALLED_MS or report.applied_index <= logged
+                else report.applied_index,
                 ages_ms[name],
                 name in voters,
             )
@@ -493,7 +497,7 @@ class Coordinator:
         ]
         needed = len(voters) // 2 + (self.name not in voters)
         self.apply_monitor.check(
-            self.state.applied, peers, peers_needed=needed, sync_ms=self.status().sync_ms
+            self.state.applied, peers, peers_needed=needed, sync_ms=status.sync_ms
         )
 
     def since_quorum_ms(self) -> int:

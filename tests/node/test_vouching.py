@@ -1,5 +1,6 @@
 """Replicas whose syncs are slow, with a member that sends heartbeats to one of them."""
 
+from dataclasses import replace
 from math import inf
 
 import pytest
@@ -131,3 +132,25 @@ def test_what_came_with_a_vouched_heartbeat_outlasts_the_node_that_received_it()
     cluster.near = cluster.far
     assert cluster.renews(8)
     assert not leader.vouching.reports
+
+
+def test_a_kept_report_does_not_replace_progress_that_was_committed_since():
+    cluster = Cluster()
+    group = cluster.leader.replica.state.groups[PAYMENTS]
+    spec = replace(group.spec, max_lag=10, by_progress=True)
+    put = c.PutGroup(request_id="p", name=PAYMENTS, spec=spec, generation=group.generation)
+    assert not cluster.submit(cluster.leader, put).error
+    survivor, cluster.near = cluster.near, cluster.leader
+    cluster.set_syncs(inf)
+    assert cluster.renews(2, Report(progress=100))
+    cluster.cut = {frozenset((cluster.far.name, name)) for name in cluster.names}
+    cluster.set_syncs(0)
+    assert cluster.renews(7, Report(progress=5000))
+    cluster.leader.crash()
+    survivor.crash()
+    cluster.run(10)
+    survivor.start()
+    cluster.cut = set()
+    cluster.connect(survivor.name)
+    cluster.run(7000)
+    assert cluster.settle().replica.state.groups[PAYMENTS].progress == 5000

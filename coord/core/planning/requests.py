@@ -328,10 +328,11 @@ def list_losses(
     if own >= 0 and max_progress > own:
         losses.append(f"{target.member} is {max_progress - own} behind the furthest member")
     if owner is not None and now:
+        # Other nodes may have vouched for a later heartbeat, so a whole lease may be left.
         silent_ms = view.leases.silent_ms(owner.handle)
         losses.append(
             f"{owner.member} sent a heartbeat {silent_ms} ms ago and may still act as primary "
-            f"for {view.leases.left_ms(owner.handle)} ms: only resources that check terms are safe"
+            f"for {owner.ttl_ms} ms: only resources that check terms are safe"
         )
     if now and (record := group.failsafe) and (record.armed or record.former_term):
         losses.append(

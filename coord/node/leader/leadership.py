@@ -265,7 +265,9 @@ class Leadership:
                 unknown = self._node.proposer.output.unknown_sessions.setdefault(origin, [])
                 unknown.append(SessionId(heartbeat.session_id))
         for reported in heartbeats.reports:
-            self._record_report(state, Handle(reported.handle), reported.report)
+            self._record_report(
+                state, Handle(reported.handle), reported.report, kept=heartbeats.kept
+            )
         for taken in heartbeats.taken:
             self._record_taken(state, taken, now_ms)
 
@@ -280,12 +282,16 @@ class Leadership:
             heartbeats.handles[:], heartbeats.sequences[:] = list(kept), list(kept.values())
             self._early.append((origin, heartbeats))
 
-    def _record_report(self, state: State, handle: Handle, message: peer_pb2.Report) -> None:
+    def _record_report(
+        self, state: State, handle: Handle, message: peer_pb2.Report, *, kept: bool
+    ) -> None:
         session = state.sessions.get(handle)
         if session is not None and not session.lock:
             self.members.record_diagnostics(handle, message)
         if session is None or self.members.sequences.get(handle, -1) > message.sequence:
             return
+        if kept and message.sequence < state.renewed[handle][1]:
+            return  # Its progress would replace the later one that an earlier leader has logged.
         previous = self.members.reports.get(handle)
         report = NO_REPORT if session.lock else report_from_proto(message)
         # A new leader may first hear from a node that the member has left.

@@ -55,7 +55,7 @@ class KeptReports:
 
     def latest(self, handles: Iterable[Handle]) -> peer_pb2.Beats:
         """The newest reports of these sessions."""
-        message = peer_pb2.Beats()
+        message = peer_pb2.Beats(kept=True)
         for handle in handles:
             if kept := self._kept.get(handle):
                 message.reports.add(handle=handle, report=kept.report)
@@ -69,7 +69,7 @@ class KeptReports:
                 self._drop_delivered(state, handle)
             self._unsent = dict.fromkeys(self._kept)
         unsent, self._unsent = self._unsent, {}
-        message, size = peer_pb2.Beats(), 0
+        message, size = peer_pb2.Beats(kept=True), 0
         for handle in unsent:
             kept = self._kept[handle]
             size += message.reports.add(handle=handle, report=kept.report).ByteSize()
@@ -79,7 +79,7 @@ class KeptReports:
                 size += message.taken.add(handle=handle, slot=slot, term=term).ByteSize()
             if size >= MESSAGE_BYTES:
                 yield message
-                message, size = peer_pb2.Beats(), 0
+                message, size = peer_pb2.Beats(kept=True), 0
         if size:
             yield message
 

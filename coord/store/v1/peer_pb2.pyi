@@ -404,20 +404,22 @@ class TakenSlot(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class Beats(_message.Message):
-    __slots__ = ("handles", "sequences", "strange", "reports", "taken", "waited_ms")
+    __slots__ = ("handles", "sequences", "strange", "reports", "taken", "waited_ms", "kept")
     HANDLES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
     STRANGE_FIELD_NUMBER: _ClassVar[int]
     REPORTS_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     WAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
     handles: _containers.RepeatedScalarFieldContainer[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
     strange: _containers.RepeatedCompositeFieldContainer[StrangeBeat]
     reports: _containers.RepeatedCompositeFieldContainer[Reported]
     taken: _containers.RepeatedCompositeFieldContainer[TakenSlot]
     waited_ms: int
-    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., strange: _Optional[_Iterable[_Union[StrangeBeat, _Mapping]]] = ..., reports: _Optional[_Iterable[_Union[Reported, _Mapping]]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ..., waited_ms: _Optional[int] = ...) -> None: ...
+    kept: bool
+    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., strange: _Optional[_Iterable[_Union[StrangeBeat, _Mapping]]] = ..., reports: _Optional[_Iterable[_Union[Reported, _Mapping]]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ..., waited_ms: _Optional[int] = ..., kept: bool = ...) -> None: ...
 
 class Forward(_message.Message):
     __slots__ = ("request_id", "command", "barriers")
