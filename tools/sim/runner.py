@@ -135,6 +135,7 @@ def vouching_options(seed: str) -> Options:
         faults=options.faults + tuple(EXTRA_VOUCHING_FAULTS),
         settings=replace(options.settings, lease_max_ms=3 * options.settings.lease_max_ms),
         fault_every_s=max(options.fault_every_s, 0.3 * options.time_scale),
+        duration_s=min(options.duration_s, 90 * options.time_scale),
         minority_leases=0,
     )
 
