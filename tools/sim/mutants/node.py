@@ -8,6 +8,7 @@ from coord.core import leases
 from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
+from coord.core.vouching import Consents
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
@@ -77,7 +78,9 @@ def no_lease_wait_on_snapshot(patches: Patches) -> None:
     drift_ppm=1_000,
 )
 def stale_receive_time(patches: Patches) -> None:
-    """An entry is timed from the node's previous clock reading, not from its arrival."""
+    """An entry is timed from the node's previous clock reading, not from its arrival. An expiry
+    needs no consent, whose round trip could hide the difference."""
+    patches.replace(Consents, "update", lambda self, state, due, now_ms: (list(due), []))
 
     def step(original: Original, self: Replica) -> Any:
         before_ms = self.leases.now_ms
