@@ -99,7 +99,9 @@ async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
 
 
 @pytest.mark.needs("cc")
-async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monkeypatch) -> None:
+async def test_recovery_delays_syncs_and_counts_the_roles_that_frozen_nodes_cost(
+    monkeypatch,
+) -> None:
     monkeypatch.setattr(node_faults, "SLOW_SYNC_MS", 4000)
     system = configure_defaults(3000, groups=(), tls=True)
     async with recovery.start_nodes(system) as (cluster, stack):
@@ -108,9 +110,11 @@ async def test_recovery_counts_the_roles_that_slow_syncs_on_all_nodes_cost(monke
         assert node_faults.count_connections(cluster).total() >= 4
         promoted_s = members.promoted_s
         assert members.kept_since(promoted_s) == 4
-        async with node_faults.slow_syncs(cluster, list(cluster.nodes)), asyncio.timeout(30):
-            while members.primaries:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        async with node_faults.slow_syncs(cluster, list(cluster.nodes)):
+            logs = list(cluster.folder.glob("*.log"))
+            await eventually(lambda: any("for a sync" in log.read_text() for log in logs))
+        async with node_faults.frozen(cluster, list(cluster.nodes)):
+            await eventually(lambda: members.primaries == 0)
         assert members.lost >= 4
         await members.settle()
         assert members.promoted_s > promoted_s
