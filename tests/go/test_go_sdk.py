@@ -116,7 +116,8 @@ def extended(*values):
 @pytest.mark.parametrize(
     ("kind", "event", "result", "cause", "evidence"),
     [
-        ("member", "failure", "", "released", "the owner released the slot: "),
+        # The leader may get the member's report of its failure before the release, and act on it.
+        ("member", "failure", "", "released unhealthy", ": the work r"),
         extended("member", "switchover", "", "switchover", ""),
         extended("member", "freeze", "", "expired", "its process stalled for"),
         extended("member", "stuck", "", "switchover", "so it exits with status 70"),
@@ -158,7 +159,7 @@ async def test_an_event_has_the_same_outcome_in_both_languages(
             request = admin_pb2.ListTransitionsRequest(group=group)
             history = (await admin(cluster, "ListTransitions", request)).transitions
             print(group, [(one.cause, one.evidence) for one in history])
-            return any(cause == one.cause and evidence in one.evidence for one in history)
+            return any(one.cause in cause.split() and evidence in one.evidence for one in history)
 
         if evidence is not None:
             await eventually(is_recorded)
