@@ -30,7 +30,9 @@ class FakeNode:
         self.responses: dict[str, Reply | list[Reply]] = {}
         self.requests: list[Any] = []
         self.metadata: list[dict[str, str | bytes]] = []
-        self._server = grpc.server(ThreadPoolExecutor(8), options=[("grpc.so_reuseport", 0)])
+        # Like a real node, it must not disconnect a client that pings during a slow answer.
+        options = [("grpc.so_reuseport", 0), ("grpc.http2.max_ping_strikes", 0)]
+        self._server = grpc.server(ThreadPoolExecutor(8), options=options)
         for service in SERVICES:
             handlers = {method.name: self._handler(method) for method in service.methods}
             self._server.add_generic_rpc_handlers(
