@@ -78,6 +78,8 @@ class Record:
             request_id = request.open.request_id
             if not request_id:
                 self._found("16", "sent an Open without a request id")
+            elif request.open.withdrawn:
+                pass  # A withdrawal repeats its id, even if that session has ended meanwhile.
             elif self._first_session_ended and request_id == self.request_ids[0]:
                 self._found("16", f"used the request id {request_id!r} for a second session")
             if request_id not in self.request_ids:
