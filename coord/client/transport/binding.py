@@ -3,6 +3,22 @@
 Every call names that cluster, and a node of any other refuses it. After a refusal, and before the
 first call, the client asks all its endpoints who they are (`coord.client.transport.survey`), and
 `ClusterBinding.settle` decides from the answers. That is the only way to another cluster.
+
+At its first contact, a client that neither names nor remembers a cluster stays with the one that
+answers, even if that is the wrong one. If two answer, it reports an error.
+
+A restored cluster lists its *ancestors*: the cluster in the backup, and those from which that one
+was restored. A client of an ancestor moves to it, and never returns. It must not move while its own
+cluster still works, so all of this must hold:
+
+- The restored cluster has a leader, and answers at a configured endpoint.
+- No node of the client's own cluster is in contact with a leader.
+- A member's lease has ended, because until then its cluster may only be restarting. It skips this
+  wait if the restored cluster answers at every configured endpoint.
+
+Two clusters that were restored from one backup are *siblings*, unless the second restore read the
+first one's data, and so made it an ancestor. A client moves to a sibling only if that has a higher
+epoch, and answers at every configured endpoint.
 """
 
 import os
