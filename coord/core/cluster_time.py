@@ -4,6 +4,18 @@ A wall clock can show anything at any moment. The cluster's time therefore runs 
 and steps only to a time that most nodes' wall clocks have kept for `SETTLE_MS`.
 `coord/node/cluster_clock.py` maintains it. A `Timeline` records its steps, so that they do not
 count as elapsed time.
+
+Leases never read it. The history, the audit log and the period of `max_failovers` do. What a
+scheduled operation does depends on the voters' wall clocks:
+
+    a minority is wrong                     it runs on time
+    no majority agrees any longer           it runs on time, as the cluster's time advances
+    a majority jumps, and is soon back      if it becomes due, it waits until they are back
+    a majority is set to another time       it waits for `SETTLE_MS`, and follows the new time
+
+If all nodes were down at once, only the wall clocks can say for how long. A short outage is
+believed at once, and a long one after `SETTLE_MS`. Until then, overdue operations wait, and a pause
+counts from the restart. So if most clocks stay ahead after such a restart, a pause ends early.
 """
 
 from dataclasses import dataclass, replace
