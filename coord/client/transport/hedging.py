@@ -9,6 +9,12 @@ three nodes, and the last acknowledged heartbeat sent at 0 s:
     2.0 s    the third node
     2.5 s    a new connection to the first
     3.0 s    the lease ends; from now on there is one attempt every few seconds
+
+The member stays with the first path that answers. It keeps spare streams to up to two other nodes,
+so that an attempt there needs no handshake, and it moves at once if its stream ends. The new
+connection helps if a NAT gateway has dropped the old one, or the node's name has a new address.
+With only one address, every attempt uses a new connection. In failsafe mode, the member goes on
+trying every node and a new connection within each lease.
 """
 
 from collections.abc import Hashable
