@@ -1,8 +1,10 @@
-"""The kit's lists agree with the manual."""
+"""The kit's rules agree with the manual."""
 
 import re
 
+from coord.api.v1.member_pb2 import SessionRequest, SessionResponse
 from tools.conformance.clients import ROOT
+from tools.conformance.record import Record
 from tools.conformance.rules import NOT_OBSERVABLE, RULES
 from tools.conformance.scenarios import SCENARIOS
 
@@ -25,3 +27,14 @@ def test_the_manual_lists_every_scenario_with_its_rules():
     section = (ROOT / "docs/reference/conformance.md").read_text().split("\n## Scenarios\n")[1]
     listed = dict(re.findall(r"^\| `(.*?)` \|.*\| (.*?) ?\|$", section, re.MULTILINE))
     assert listed == {name: ", ".join(scenario.rules) for name, scenario in SCENARIOS.items()}
+
+
+def test_only_a_withdrawal_may_repeat_the_request_id_of_a_session_that_has_ended():
+    record = Record("a")
+    record.sent(SessionRequest(open={"request_id": "r"}))
+    record.renewals[b"s"].append((0, 3))
+    record.received(SessionResponse(closed={"session_id": b"s"}))
+    record.sent(SessionRequest(open={"request_id": "r", "withdrawn": True}))
+    assert not record.findings
+    record.sent(SessionRequest(open={"request_id": "r"}))
+    assert [finding.rules for finding in record.findings] == [("16",)]
