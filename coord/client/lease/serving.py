@@ -2,7 +2,7 @@
 
 States of a held term:
 
-    starting --started--> unconfirmed --a heartbeat with it is acknowledged--> (forgotten)
+    starting --started--> unconfirmed --a heartbeat with it is committed--> (forgotten)
 """
 
 from collections.abc import Iterable, Mapping
@@ -32,7 +32,7 @@ class ServingState:
         self._starting: dict[int, int] = {}
         """Slot -> held term that awaits `started`."""
         self._unconfirmed: dict[int, int] = {}
-        """Slot -> held term that has started, until a heartbeat with it is acknowledged."""
+        """Slot -> held term that has started, until a heartbeat with it is committed."""
         self._has_unsent = False
         """Some of `_unconfirmed` should not wait for the next regular heartbeat."""
 
@@ -85,11 +85,14 @@ class ServingState:
         self._has_unsent = count == 0
         return tuple(islice(self._unconfirmed.items(), count))
 
-    def acked(self, taken: SlotTerms) -> None:
+    def acked(self, taken: SlotTerms, *, vouched: bool) -> None:
+        """Nodes that have only vouched for a heartbeat lose its terms if they all restart."""
         for slot, term in taken:
             if self._unconfirmed.get(slot) == term:
                 del self._unconfirmed[slot]
-        if len(taken) >= self._taken_max:  # Further terms may not have fitted.
+                if vouched:
+                    self._unconfirmed[slot] = term  # It is repeated after the others.
+        if len(taken) >= self._taken_max and not vouched:  # Further terms may not have fitted.
             self._has_unsent = True
 
     def _can_serve(self) -> bool:

@@ -337,8 +337,11 @@ class LeaseTracker(LeaseTrackerAliases):
             self._schedule.send_at(max(now, requested_ms + heartbeat_ms))
         return actions + self._after_work_stopped() + self._due(now)
 
-    def acked(self, now: MemberMs, session: bytes, sequence: int) -> list[Action]:
-        """A majority has stored the heartbeat. Rule 3 applies first: expired terms stay lost."""
+    def acked(
+        self, now: MemberMs, session: bytes, sequence: int, *, vouched: bool = False
+    ) -> list[Action]:
+        """A majority has stored the heartbeat, or `vouched` for it. Rule 3 applies first: expired
+        terms stay lost."""
         actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None
         if sent is not None:
@@ -351,7 +354,7 @@ class LeaseTracker(LeaseTrackerAliases):
             self._schedule.acked(now, sent.at_ms)
             self._promotions.acked(sent.promotions)
             self._releases.acked(now, self.lease_ms)
-            self.serving.acked(sent.taken)
+            self.serving.acked(sent.taken, vouched=vouched)
         return actions + self._due(now)
 
     def check_log(self, now: MemberMs, session: bytes, sequence: int, index: int) -> list[Action]:
@@ -471,9 +474,12 @@ class LeaseTracker(LeaseTrackerAliases):
         actions = self.tick(now)
         return actions + self._send_heartbeat(now, hedge=True) if self._sending else actions
 
-    def expedite_heartbeat(self, now: MemberMs) -> list[Action]:
-        """Sends the next heartbeat early."""
-        self._schedule.expedite(now)
+    def expedite_heartbeat(self, now: MemberMs, *, at_once: bool = False) -> list[Action]:
+        """Sends the next heartbeat early. The caller limits how often that is `at_once`."""
+        if at_once:
+            self._schedule.send_at(now)
+        else:
+            self._schedule.expedite(now)
         return self.tick(now)
 
     def listening(

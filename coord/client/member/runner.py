@@ -327,7 +327,8 @@ class SessionRunner:
             return
         self._back_off(slot, reason, unhealthy=unhealthy)
         self._run_actions(self.tracker.step_down(self._now(), slot))
-        self.expedite_heartbeat()
+        # The history has the reason only if it arrives before the release of the last slot.
+        self._run_actions(self.tracker.expedite_heartbeat(self._now(), at_once=not self._owned()))
 
     def report_loss(self, slot: int, term: int, reason: str) -> None:
         """Has the history say why this term ends."""
@@ -543,7 +544,9 @@ class SessionRunner:
                         self.diagnostics.acked(ack, response.header)
                     if actions := tracker.check_log(now, ack.session_id, ack.sequence, index):
                         self._run_actions(actions)
-                    self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
+                    self._run_actions(
+                        tracker.acked(now, ack.session_id, ack.sequence, vouched=not index)
+                    )
                 self.changes.notify()
                 self._stalls.renewed()
             case "roles":

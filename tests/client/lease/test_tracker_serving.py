@@ -125,3 +125,13 @@ def test_a_session_is_closed_if_the_nodes_have_gone_back_in_their_log():
     assert not tracker.check_log(1002, S1, number, 0)
     assert [type(action) for action in tracker.check_log(1002, S1, number, 9)] == [Demote]
     assert [type(action) for action in tracker.stopped(1003, 0, 7)] == [SendClose, Reopen]
+
+
+def test_a_term_is_repeated_until_a_heartbeat_with_it_is_committed():
+    tracker = standby()
+    first = tracker.roles(0, S1, 10, {0: 7})
+    assert not tracker.acked(10, S1, sequence(first), vouched=True)
+    second = tracker.tick(1000)
+    assert taken(second) == [((0, 7),)]
+    tracker.acked(1010, S1, sequence(second))
+    assert taken(tracker.tick(2000)) == [()]

@@ -124,3 +124,21 @@ async def test_a_member_that_refuses_its_term_says_why_and_lets_another_serve():
 def test_the_state_of_a_primary_is_known_with_nodes_of_any_release(fields, state):
     primary = primary_from_proto(types_pb2.Slot(owner="a", term=1, **fields))
     assert (primary, primary.state) == (coord.Primary("a", "", 1), state)
+
+
+async def test_work_that_fails_at_once_reports_the_cause_before_it_releases_the_slot():
+    async def fail(grant):
+        raise OSError("no space left")
+
+    async with (
+        quiet_cluster() as cluster,
+        coord.Member("payments", "a", endpoints=cluster.endpoints) as member,
+    ):
+        running = asyncio.create_task(member.run_while_primary(fail))
+        await eventually(lambda: cluster.vacated_s)
+        running.cancel()
+        await asyncio.wait([running])
+    kinds = [kind for _, kind, _ in cluster.received]
+    del cluster.received[kinds.index("released") :]
+    assert beats(cluster)[-1].health == HEALTH["failed"]
+    assert "the work raised" in beats(cluster)[-1].detail

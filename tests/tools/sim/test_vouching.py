@@ -32,7 +32,6 @@ def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
     assert outcome.result is not None, outcome.description
 
 
-@pytest.mark.xfail(strict=True, reason="only the nodes' memory has a vouched `taken`")
 def test_a_taken_term_survives_a_restart_of_all_nodes_that_vouched():
     result = Simulation("1", disk_options("1", "taken not logged, all restart")).run()
     assert result.violations + result.liveness_failures == []

@@ -22,12 +22,17 @@ from tools.sim.patches import Original, Patches
 )
 def lease_from_ack(patches: Patches) -> None:
     def acked(
-        original: Original, self: LeaseTracker, now: MemberMs, session: bytes, sequence: int
+        original: Original,
+        self: LeaseTracker,
+        now: MemberMs,
+        session: bytes,
+        sequence: int,
+        **how: bool,
     ) -> Any:
         sent = self._sent.get(sequence)
         if sent is not None:
             self._sent[sequence] = replace(sent, at_ms=now)
-        return original(self, now, session, sequence)
+        return original(self, now, session, sequence, **how)
 
     patches.wrap(LeaseTracker, "acked", acked)
 
@@ -154,12 +159,17 @@ def unknown_ack_renews(patches: Patches) -> None:
     """An ack of an unknown heartbeat renews the lease from its arrival."""
 
     def acked(
-        original: Original, self: LeaseTracker, now: MemberMs, session: bytes, sequence: int
+        original: Original,
+        self: LeaseTracker,
+        now: MemberMs,
+        session: bytes,
+        sequence: int,
+        **how: bool,
     ) -> Any:
         if session == self.session and sequence not in self._sent and self._deadline:
             self._deadline = max(self._deadline, now + self.lease_ms)
             self.authority = replace(self.authority, until_ms=self._deadline)
-        return original(self, now, session, sequence)
+        return original(self, now, session, sequence, **how)
 
     patches.wrap(LeaseTracker, "acked", acked)
 

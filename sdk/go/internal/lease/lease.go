@@ -50,7 +50,7 @@ type session struct {
 	openedAt         Time
 	deadline         Time        // 0 until a heartbeat is acknowledged.
 	sent             []heartbeat // Not acknowledged, oldest first.
-	acked            uint64
+	committed        uint64      // The last heartbeat that is known to be in the nodes' log.
 	beatAt, lastBeat Time
 	roles            *pb.Roles
 	releaseTimeout   time.Duration
@@ -193,7 +193,10 @@ func (m *Machine) renew(now Time, sequence, index uint64) bool {
 		m.expire(now, s)
 	}
 	m.deadline = m.sent[i].at + m.length // Rule 4.
-	m.sent, m.acked = m.sent[i+1:], sequence
+	m.sent = m.sent[i+1:]
+	if index != 0 { // Otherwise the nodes have only vouched for it.
+		m.committed = sequence
+	}
 	for _, s := range m.slots {
 		if s.run != nil && !s.run.revoked {
 			s.run.deadline = m.deadline

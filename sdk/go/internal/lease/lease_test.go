@@ -45,7 +45,7 @@ func refused(request, reason string) event {
 	return message(&pb.SessionResponse{Kind: &pb.SessionResponse_OpenFailed{OpenFailed: &pb.OpenFailed{RequestId: request, Reason: reason}}})
 }
 
-func ack(id string, sequence uint64) event { return ackAt(id, sequence, 0) }
+func ack(id string, sequence uint64) event { return ackAt(id, sequence, 1000) }
 
 func ackAt(id string, sequence, index uint64) event {
 	return message(&pb.SessionResponse{Header: &pb.ResponseHeader{AppliedIndex: index},
@@ -182,6 +182,8 @@ func TestPrimary(t *testing.T) {
 			{1000, tick, "beat 2"}, {1000, ackAt("a", 2, 4), "stop"}, {1000, stopped, "close"}, {1000, closed("a", "closed"), "open 2"}},
 		"readiness is repeated until acknowledged": {
 			{500, ready, "beat 2, taken"}, {600, resend, "beat 3, taken"}, {1600, ack("a", 2), "beat 4"}},
+		"readiness is repeated after a vouched heartbeat": {
+			{500, ready, "beat 2, taken"}, {1500, ackAt("a", 2, 0), "beat 3, taken"}},
 		"leaving closes after the work": {
 			{500, leave, "stop"}, {1000, tick, "beat 2"}, {1100, stopped, "close"}, {1300, tick, "close"}, {1300, closed("a", "closed"), "done"}},
 		"leaving waits for routers": {

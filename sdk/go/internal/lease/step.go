@@ -139,7 +139,7 @@ func (m *Machine) sendHeartbeat(now Time) {
 	}
 	for _, s := range m.slots {
 		r := s.run
-		if r == nil || !r.ready || r.Cause != nil || r.takenIn != 0 && r.takenIn <= m.acked {
+		if r == nil || !r.ready || r.Cause != nil || r.takenIn != 0 && r.takenIn <= m.committed {
 			continue
 		}
 		if len(beat.Taken) == maxTerms {
