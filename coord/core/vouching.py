@@ -55,6 +55,8 @@ class Request(NamedTuple):
     """Of the session's last renewal that the asking node has applied. 0: there is none."""
     wait_ms: int
     """For how much longer the session must not expire."""
+    roles_index: LogIndex = LogIndex(0)
+    """Not 0: the acknowledgement comes with the session's roles at this index."""
 
 
 class UnappliedLog(NamedTuple):
@@ -63,20 +65,23 @@ class UnappliedLog(NamedTuple):
     endings: Collection[Handle] = ()
     may_end_all: bool = False
     lease_max_ms: float = inf
+    releases: Collection[Handle] = ()
 
 
 def scan_log(commands: Iterable[Command]) -> UnappliedLog:
     endings: set[Handle] = set()
+    releases: set[Handle] = set()
     lease_max_ms = inf
     for command in commands:
         match command:
             case Transfer():
                 endings.update(ending.handle for ending in command.endings)
+                releases.update(release.handle for release in command.releases)
             case Configure():
                 lease_max_ms = min(lease_max_ms, command.settings.lease_max_ms)
             case CheckReceipt():
                 return UnappliedLog(may_end_all=True)
-    return UnappliedLog(endings, lease_max_ms=lease_max_ms)
+    return UnappliedLog(endings, lease_max_ms=lease_max_ms, releases=releases)
 
 
 def request_for(state: State, handle: Handle, waited_ms: int) -> Request | None:
@@ -115,6 +120,10 @@ class Voter:
         self.unknown_up_to: LogIndex | None = None
         """An expiry of any renewal up to this index may be on its way, because an earlier process
         consented to it, or because it needed no consent. None: that holds for every index."""
+        self._released: dict[Handle, LogIndex] = {}
+        """The last applied entry in which each live session released a slot."""
+        self.snapshot_index = LogIndex(0)
+        """Up to this index, any session may have released one."""
         self._applied = LogIndex(0)
         self.applied_ms: float = -inf
         """When this node last applied an entry."""
@@ -125,6 +134,10 @@ class Voter:
             self.voters, self._changed_ms = voters, now_ms
         if state.applied != self._applied:
             self._applied, self.applied_ms = state.applied, now_ms
+
+    def on_applied(self, index: LogIndex, command: Command) -> None:
+        if isinstance(command, Transfer):
+            self._released.update((release.handle, index) for release in command.releases)
 
     def begin(self, state: State, last_index: LogIndex, *, abstaining: bool) -> None:
         """Call it with `follow` until `unknown_up_to` is set. The log of a node that abstains may
@@ -137,6 +150,8 @@ class Voter:
         if log.may_end_all or handle in log.endings or self._outlasts_restore(state, log, until_ms):
             return False
         if self._may_be_expiring(handle, self._known_renewal(state, request)):
+            return False
+        if request.roles_index and self._may_have_released(log, handle, request.roles_index):
             return False
         self._vouched_until_ms[handle] = max(until_ms, self._vouched_until_ms.get(handle, 0))
         return True
@@ -157,6 +172,12 @@ class Voter:
             return True
         return renewed_index <= max(self.unknown_up_to, self._consented.get(handle, 0))
 
+    def _may_have_released(self, log: UnappliedLog, handle: Handle, after: LogIndex) -> bool:
+        """A release is the only way in which a live session loses a slot."""
+        return handle in log.releases or after < max(
+            self._released.get(handle, 0), self.snapshot_index
+        )
+
     def _outlasts_restore(self, state: State, log: UnappliedLog, until_ms: int) -> bool:
         """A restored cluster waits `lease_max` for the leases of one that no longer commits."""
         return until_ms > self.applied_ms + min(state.settings.lease_max_ms, log.lease_max_ms)
@@ -174,10 +195,14 @@ class Voter:
         changed_until_ms = self._changed_ms + expiry_wait_ms(session.ttl_ms, session.drift_ppm)
         return max(changed_until_ms, self._vouched_until_ms.get(session.handle, 0))
 
+    def vouched_left_ms(self, handle: Handle, now_ms: int) -> int:
+        return max(0, self._vouched_until_ms.get(handle, 0) - now_ms)
+
     def prune(self, state: State, now_ms: int) -> None:
         """Frees what can no longer affect an answer."""
         self._vouched_until_ms = {h: ms for h, ms in self._vouched_until_ms.items() if ms > now_ms}
         self._consented = {h: index for h, index in self._consented.items() if h in state.sessions}
+        self._released = {h: index for h, index in self._released.items() if h in state.sessions}
 
 
 @dataclass(slots=True)

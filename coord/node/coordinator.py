@@ -506,7 +506,11 @@ class Coordinator:
         return int((asyncio.get_running_loop().time() - self._quorum_seen_s) * 1000)
 
     def facts(self, session: Handle) -> MemberFacts | None:
-        return self._replica.leader.facts(session)
+        facts, vouching = self._replica.leader.facts(session), self._replica.vouching
+        left_ms = vouching.voter.vouched_left_ms(session, vouching.now_ms())
+        if facts and facts.lease_left_ms < left_ms:
+            return replace(facts, lease_left_ms=left_ms)
+        return facts
 
     def is_unfit(self, session: Handle) -> bool:
         return self._fitness.is_unfit(self.state, session)
@@ -581,12 +585,14 @@ class Coordinator:
         sequence: int,
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]] = (),
+        *,
+        with_roles: bool = False,
     ) -> None:
         """Does not wake the loop. The first heartbeat of a window only moves the timer."""
         if taken:
             taken = check_taken(self.state, session, taken, self._replica.taken_capacity)
         identity = self._waiters.unverified.get(session, "")
-        if self._replica.heartbeat(session, sequence, report, taken, identity):
+        if self._replica.heartbeat(session, sequence, report, taken, identity, with_roles):
             self._wake.reschedule(self._replica.due_in_ms())
 
     def subscribe(self, listener: Listener) -> Callable[[], None]:

@@ -230,8 +230,11 @@ class Coordinator(Protocol):
         sequence: int,
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]] = (),
+        *,
+        with_roles: bool = False,
     ) -> None:
-        """Queues a heartbeat. The session's stream gets an ack if and when it is committed.
+        """Queues a heartbeat. The session's stream gets an ack when it is committed or vouched for.
+        `with_roles`: the member gets this node's roles with the ack, and may rely on them.
 
         Raises TooMuch if too many are waiting for a leader, and InvalidArgument or Unavailable if
         `taken` does not fit the session's group.

@@ -249,6 +249,7 @@ class Replica:
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]],
         identity: str = "",
+        with_roles: bool = False,
     ) -> bool:
         """Buffers a member's heartbeat. Acknowledge it only when `Renewed` has its sequence, or
         when `vouching` says so.
@@ -267,7 +268,7 @@ class Replica:
             return first
         urgent_ms = self._heartbeats.urgency.due_ms
         self._heartbeats.add(handle, sequence, report, taken)
-        self.vouching.add_heartbeat(self.state, handle, sequence, report, taken)
+        self.vouching.add_heartbeat(self.state, handle, sequence, report, taken, with_roles)
         if taken and is_urgent(self.state, self.state.sessions[handle]):
             self._heartbeats.urgency.set()
         return first or self._heartbeats.urgency.due_ms < urgent_ms
@@ -550,6 +551,7 @@ class Replica:
             check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
         self._track_events(events, appended_ms)
+        self.vouching.voter.on_applied(entry.index, command)
         self.vouching.disks.on_applied(self.state, events)
         self.leader.context.renewals.applied(self.state, command, events)
         self.leader.observe(self.state, events, self._now_ms())

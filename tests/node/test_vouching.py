@@ -28,11 +28,11 @@ class Cluster(Replicas):
         self.sequence = 0
         assert self.renews(4)
 
-    def renews(self, times, report=NO_REPORT, taken=()):
+    def renews(self, times, report=NO_REPORT, taken=(), **options):
         """Whether each heartbeat is acknowledged before the next one, a second later."""
         for _ in range(times):
             self.sequence += 1
-            self.near.replica.heartbeat(b"a", self.sequence, report, taken)
+            self.near.replica.heartbeat(b"a", self.sequence, report, taken, **options)
             self.near.due_ms = self.clock.ms
             self.run(1000)
             is_vouched = (self.handle, self.sequence) in self.near.vouched
@@ -154,3 +154,23 @@ def test_a_kept_report_does_not_replace_progress_that_was_committed_since():
     cluster.connect(survivor.name)
     cluster.run(7000)
     assert cluster.settle().replica.state.groups[PAYMENTS].progress == 5000
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_no_acknowledgement_comes_with_roles_that_list_a_released_slot(is_applied):
+    cluster = Cluster()
+    cluster.set_syncs(inf, cluster.near)
+    assert cluster.renews(2, with_roles=True)
+    release = c.Transfer(
+        request_id="r", releases=(c.Release(handle=cluster.handle, slot=0, term=1),)
+    )
+    if is_applied:
+        cluster.submit(cluster.far, release)
+    else:  # Only a leader that has failed since may know that it is committed.
+        cluster.set_syncs(inf, cluster.far)
+        cluster.leader.engine.propose(encode_command(release))
+        cluster.leader.due_ms = cluster.clock.ms
+        cluster.run(50)
+        cluster.leader.crash()
+    assert not cluster.renews(1, with_roles=True)
+    assert cluster.renews(1)

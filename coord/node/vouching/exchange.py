@@ -82,11 +82,11 @@ class Exchange:
 
         # Asking to vouch.
         self._waiting: dict[
-            Handle, tuple[int, int, int, Report, Sequence[tuple[SlotIndex, Term]]]
+            Handle, tuple[int, int, int, Report, Sequence[tuple[SlotIndex, Term]], bool]
         ] = {}
         """Each live session's newest heartbeat at this node: its sequence number, its arrival, the
-        arrival of the oldest one that was unapplied then, its report and `taken`. A tick removes it
-        when it is applied or asked about."""
+        arrival of the oldest one that was unapplied then, its report, `taken` and `with_roles`. A
+        tick removes it when it is applied or asked about."""
         self._polls: dict[int, Poll] = {}
         self._poll_numbers = count(int.from_bytes(hashlib.blake2b(seed, digest_size=6).digest()))
         """They begin at random, so that an answer to an earlier process does not count."""
@@ -150,6 +150,7 @@ class Exchange:
         sequence: int,
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]],
+        with_roles: bool = False,
     ) -> None:
         since_ms = now_ms = self.now_ms()
         earlier = self._waiting.get(handle)
@@ -157,14 +158,14 @@ class Exchange:
             if earlier[0] > sequence:
                 return
             since_ms = earlier[2]
-        self._waiting[handle] = (sequence, now_ms, since_ms, report, taken)
+        self._waiting[handle] = (sequence, now_ms, since_ms, report, taken, with_roles)
 
     def forget(self, handle: Handle) -> None:
         self._waiting.pop(handle, None)
 
     def on_snapshot(self, state: State) -> None:
         self._waiting = {h: beat for h, beat in self._waiting.items() if h in state.sessions}
-        self.disks.changed_index = state.applied
+        self.disks.changed_index = self.voter.snapshot_index = state.applied
 
     def tick(self, state: State, sync_running_ms: int = 0) -> None:
         """Sends nothing unless a disk is slow: if heartbeats are late for lack of CPU time, further
@@ -195,11 +196,14 @@ class Exchange:
         share, late = LATE_SHARE, []
         if self.disks.has_fast_majority(self._voters, now_ms):
             share, running_ms = MINORITY_LATE_SHARE, 0
-        for handle, (sequence, arrived_ms, since_ms, report, taken) in list(self._waiting.items()):
+        for handle, waiting in list(self._waiting.items()):
+            sequence, arrived_ms, since_ms, report, taken, with_roles = waiting
             if sequence > state.renewed[handle][1]:
                 if now_ms - since_ms + running_ms < state.sessions[handle].ttl_ms // share:
                     continue
                 if request := vouching.request_for(state, handle, now_ms - arrived_ms):
+                    if with_roles:
+                        request = request._replace(roles_index=state.applied)
                     beat = peer_pb2.LateBeat(
                         **request._asdict(),
                         sequence=sequence,
@@ -223,7 +227,12 @@ class Exchange:
             return []
         log, now_ms, handles = self._read_tail(state).log, self.now_ms(), []
         for beat in message.beats:
-            request = Request(Handle(beat.handle), LogIndex(beat.renewed_index), beat.wait_ms)
+            request = Request(
+                Handle(beat.handle),
+                LogIndex(beat.renewed_index),
+                beat.wait_ms,
+                LogIndex(beat.roles_index),
+            )
             if self.voter.vouch(state, log, request, now_ms):
                 self.reports.keep(beat)
                 handles.append(request.handle)

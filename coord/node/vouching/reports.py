@@ -1,6 +1,6 @@
 """Delivers to the leader what came with a heartbeat that this node has vouched for.
 
-A member stops repeating `taken` and its diagnostics at the acknowledgement, and a successor's lag
+A member may stop repeating `taken` and diagnostics at the acknowledgement, and a successor's lag
 is measured against the last acknowledged progress. The node that received the heartbeat may fail
 before any leader has these, so every node that vouches keeps them.
 """

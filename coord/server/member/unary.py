@@ -163,7 +163,9 @@ class UnaryHandler:
         """Returns the acknowledged sequence: this heartbeat's or a newer one."""
         # All callers share this stream, so the session's owner is checked for each call.
         self._attach(session)
-        self._coordinator.heartbeat(session, beat.sequence, decode_report(beat), decode_taken(beat))
+        self._coordinator.heartbeat(
+            session, beat.sequence, decode_report(beat), decode_taken(beat), with_roles=True
+        )
         return await self._wait_for_ack(session, beat.sequence)
 
     def _attach(self, session: SessionId) -> None:

@@ -274,20 +274,22 @@ class AskVouch(_message.Message):
     def __init__(self, poll: _Optional[int] = ..., voters: _Optional[str] = ..., beats: _Optional[_Iterable[_Union[LateBeat, _Mapping]]] = ...) -> None: ...
 
 class LateBeat(_message.Message):
-    __slots__ = ("handle", "sequence", "renewed_index", "wait_ms", "report", "taken")
+    __slots__ = ("handle", "sequence", "renewed_index", "wait_ms", "report", "taken", "roles_index")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     RENEWED_INDEX_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     REPORT_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
+    ROLES_INDEX_FIELD_NUMBER: _ClassVar[int]
     handle: int
     sequence: int
     renewed_index: int
     wait_ms: int
     report: Report
     taken: _containers.RepeatedCompositeFieldContainer[TakenSlot]
-    def __init__(self, handle: _Optional[int] = ..., sequence: _Optional[int] = ..., renewed_index: _Optional[int] = ..., wait_ms: _Optional[int] = ..., report: _Optional[_Union[Report, _Mapping]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ...) -> None: ...
+    roles_index: int
+    def __init__(self, handle: _Optional[int] = ..., sequence: _Optional[int] = ..., renewed_index: _Optional[int] = ..., wait_ms: _Optional[int] = ..., report: _Optional[_Union[Report, _Mapping]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ..., roles_index: _Optional[int] = ...) -> None: ...
 
 class Vouched(_message.Message):
     __slots__ = ("poll", "handles")

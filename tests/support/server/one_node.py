@@ -322,7 +322,12 @@ class OneNode:
         }
 
     def heartbeat(
-        self, session: SessionId, sequence: int, report: Report, taken: Sequence[Any] = ()
+        self,
+        session: SessionId,
+        sequence: int,
+        report: Report,
+        taken: Sequence[Any] = (),
+        **_: bool,
     ) -> None:
         """Heartbeats within one iteration of the event loop are batched into one log entry."""
         if len(self._batch) >= self.heartbeats_max:
