@@ -9,7 +9,7 @@ from coord.config import parse, tables
 
 ROOT = Path(__file__).parents[2]
 READMES = [ROOT / "README.md", ROOT / "deploy/README.md", *ROOT.glob("examples/*/README.md")]
-PAGES = [*READMES, ROOT / "tools/bench/README.md", *ROOT.glob("docs/**/*.md")]
+PAGES = [*READMES, ROOT / "CHANGELOG.md", ROOT / "tools/bench/README.md", *ROOT.glob("docs/**/*.md")]
 pages = pytest.mark.parametrize("page", sorted(PAGES), ids=lambda page: str(page.relative_to(ROOT)))
 
 
@@ -39,7 +39,7 @@ def test_quoted_source_paths_exist(page):
 
 def test_only_the_pages_on_upgrades_name_releases():
     """The protocol may too: a client in another language has to work with older nodes."""
-    allowed = {"upgrade-notes.md", "compatibility.md", "protocol.md"}
+    allowed = {"CHANGELOG.md", "upgrade-notes.md", "compatibility.md", "protocol.md"}
     version = re.compile(r"(?<![\d.])(?<!PySyncObj\) )0\.\d+\.\d+(?!\.?\d)")
     measured = re.compile(r"^<!-- bench: .*?^<!-- end -->", re.M | re.S)
     naming = {page.name for page in PAGES if version.search(measured.sub("", page.read_text()))}
