@@ -383,7 +383,7 @@ class LockUse:
         return Unavailable(
             f"the lock '{self.request.group}' was not acquired, because the nodes do not answer "
             f"(tried {', '.join(self.request.target.endpoints)}; last: {cause}); are more than "
-            f"half of the nodes running?"
+            f"half of the nodes running? `coordctl status` also tells if they wait for disks"
         )
 
     def _missing_error(self) -> NotFound:

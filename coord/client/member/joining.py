@@ -167,7 +167,7 @@ class Joiner:
             raise self._refusals.prevailing() or Unavailable(
                 f"no node confirmed a session for member '{self._member}' of group '{self._group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
-                f"half of the nodes running?"
+                f"half of the nodes running? `coordctl status` also tells if they wait for disks"
             )
 
     def request_session(self) -> None:
