@@ -62,6 +62,13 @@ async def test_a_new_member_becomes_primary(cluster, disks, sync_s):
         assert member.term() == term
 
 
+async def says_it_is_behind(node):
+    async with grpc.aio.insecure_channel(node.api, NO_PROXY) as channel:
+        request = member_pb2.HeartbeatRequest(open={"group": "x", "member": "c", "request_id": "c"})
+        call = member_pb2_grpc.MemberServiceStub(channel).Heartbeat(request, timeout=1)
+        return "makes no progress while others do" in await call.details()
+
+
 async def test_a_standby_leaves_a_hung_node_although_the_others_are_slow(cluster, disks):
     leader = await cluster.leader()
     hung, slow = (name for name in disks if name != leader)
@@ -74,6 +81,6 @@ async def test_a_standby_leaves_a_hung_node_although_the_others_are_slow(cluster
             disks[slow].delay_syncs(0.15)
             await asyncio.sleep(2)
             disks[hung].delay_syncs(inf)
-            await asyncio.sleep(2)
+            await eventually(lambda: says_it_is_behind(cluster.nodes[hung]), timeout_s=20)
             await stack.aclose()
             await eventually(standby.is_primary, timeout_s=20)
