@@ -102,7 +102,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to import. `status` is polled often and must not load it.
     with without_collection():
         from coord.agent.parent_client import wait_until_active
-        from coord.agent.runtime import load_modules, select_watchdog
+        from coord.agent.runtime import load_modules, select_watchdog, wait_until_writable
 
     try:
         if is_special(path) and not path.is_char_device():
@@ -122,6 +122,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         stderr.capture()
         code = _print_error(error)
         return EXIT_FAILURE if isinstance(error, MissingFile) else code
+    wait_until_writable(agent_config)
     activation = wait_until_active(
         watchdog=device, required=agent_config.watchdog == WatchdogMode.REQUIRED
     )

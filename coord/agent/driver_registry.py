@@ -3,16 +3,19 @@
 A driver's modules are imported on first use, because its client library is optional.
 """
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from importlib import import_module
 from typing import Final, NamedTuple
 
 from coord.agent.config.databases import DatabaseSettings
 from coord.agent.config.member import MemberConfig
-from coord.agent.databases.base import DatabaseDriver
+from coord.agent.databases.base import ServerDriver
 from coord.agent.databases.bootstrap import check_command
 from coord.agent.databases.checks.trial import run_trial
+from coord.agent.databases.driver_processes import DriverProcesses
+from coord.agent.databases.driver_thread import DriverThread
 from coord.agent.databases.mysql.config.settings import Mariadb, Mysql
 from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.drivers.base import Driver
@@ -21,6 +24,7 @@ from coord.agent.drivers.hooks import HookDriver, examine_restarts
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.errors import CoordError
+from coord.interfaces import Clock
 from coord.system import SystemClock
 
 DRIVERS_PACKAGE: Final = "coord.agent.databases"
@@ -43,21 +47,30 @@ DRIVERS: Final[dict[type, DriverEntry]] = {
 }
 
 
-def driver_class(database: DatabaseSettings) -> Callable[..., DatabaseDriver]:
+def driver_class(database: DatabaseSettings) -> Callable[..., ServerDriver]:
     """Imports and returns the driver for these settings."""
     entry = DRIVERS[type(database)]
     module = import_module(entry.module, DRIVERS_PACKAGE)
-    driver: Callable[..., DatabaseDriver] = getattr(module, entry.class_name)
+    driver: Callable[..., ServerDriver] = getattr(module, entry.class_name)
     return driver
 
 
-def create_driver(settings: MemberConfig, processes: GuardianClient) -> Driver:
+@asynccontextmanager
+async def open_driver(
+    settings: MemberConfig, processes: GuardianClient, clock: Clock
+) -> AsyncIterator[Driver]:
     """The member's database driver, or a `HookDriver` if its program is not a database."""
     hooks = HookDriver(settings.program, settings.hooks, processes)
-    database = settings.database
-    if database is None:
-        return hooks
-    return driver_class(database)(settings.member, database, hooks, processes, SystemClock())
+    if (database := settings.database) is None:
+        yield hooks
+        return
+    tools = DriverProcesses(processes)
+    create = partial(driver_class(database), settings.member, database, hooks, tools, SystemClock())
+    driver = await DriverThread.open(settings.member.id, create, hooks, clock)
+    try:
+        yield driver
+    finally:
+        await driver.close()
 
 
 async def run_preflight(member: MemberConfig) -> list[Finding]:

@@ -13,7 +13,8 @@ PRIMARY_KEYS = ("member", "address", "term", "slot")
 
 
 class FailsafeState:
-    """Reads the member's lease, and keeps the coordinator's last statements for the next agent."""
+    """Reads the member's lease, and keeps the coordinator's last statements for the next agent.
+    A database's driver reads it from another thread."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -42,8 +43,8 @@ class FailsafeState:
     @property
     def promised(self) -> bool:
         """Whether `primary` has this member's promise, which shows that its term still runs."""
-        term = self.tracker.failsafe.promised_term()
-        return self.primary is not None and term == self.primary.term
+        primary, term = self.primary, self.tracker.failsafe.promised_term()
+        return primary is not None and term == primary.term
 
     def status_fields(self) -> dict[str, object]:
         """For `coord-agent status`."""

@@ -6,6 +6,7 @@ import json
 import logging
 from pathlib import Path
 
+from coord.agent.file_calls import in_file_thread
 from coord.client.transport.directory import NodeDirectory
 from coord.system.files import write_atomically
 
@@ -33,6 +34,6 @@ async def keep_saved(state: Path, directory: NodeDirectory) -> None:
         changed.clear()
         try:
             content = json.dumps(directory.snapshot()).encode()
-            await asyncio.to_thread(write_atomically, state / FILE, content)
+            await in_file_thread(write_atomically, state / FILE, content)
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
             log.warning("cannot write %s: %s", state / FILE, error)

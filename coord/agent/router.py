@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.config.load import AgentConfig
+from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
@@ -74,8 +75,8 @@ class ManagedRouter:
             await asyncio.sleep(RESTART_DELAYS_S[-1])
 
     async def _supervise(self, processes: GuardianClient) -> None:
-        self._settings.state.mkdir(mode=0o700, exist_ok=True)
-        await asyncio.to_thread(self._launch.write)
+        await in_file_thread(partial(self._settings.state.mkdir, mode=0o700, exist_ok=True))
+        await in_file_thread(self._launch.write)
         handoff = await processes.open()
         processes.set_handoff({})
         process = handoff.main if handoff else None

@@ -7,8 +7,10 @@ its own session, program, guardian and state directory.
 import asyncio
 import logging
 import os
+import ssl
 import sys
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING
 
 from coord.agent import known_nodes
@@ -16,7 +18,9 @@ from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
 from coord.agent.config.missing_files import missing_file_error
 from coord.agent.control_socket import ControlSocket
-from coord.agent.driver_registry import create_driver, driver_class
+from coord.agent.databases.storage.disk_probe import wait_for_disks
+from coord.agent.driver_registry import driver_class, open_driver
+from coord.agent.file_calls import in_file_thread
 from coord.agent.member.managed import ManagedMember
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import kill_leftovers, name_for
@@ -34,6 +38,7 @@ from coord.errors import ConfigError, CoordError
 from coord.system import SystemRandomSource, process_start_time
 from coord.system.host_clock import member_clock
 from coord.system.logqueue import stderr
+from coord.tls.openssl import https_context
 
 if TYPE_CHECKING:
     from coord.agent.http.server import HttpServer
@@ -56,10 +61,22 @@ def load_modules(config: AgentConfig) -> None:
     for member in config.members:
         if member.http:
             import coord.agent.http.server  # noqa: F401
-        if any(check.kind == CheckKind.HTTP for check in member.checks):
+        hooks = (member.hooks.on_promote, member.hooks.on_demote, member.hooks.on_standby)
+        urls = [hook[0] for hook in hooks if hook and "://" in hook[0]]
+        urls += [check.target[0] for check in member.checks if check.kind == CheckKind.HTTP]
+        if urls:
             import aiohttp  # noqa: F401  Or the first start of the program would wait for it.
+        if any(url.startswith("https:") for url in urls):  # Reads the system's CAs.
+            https_context().wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
         if member.database is not None:
             driver_class(member.database)
+
+
+def wait_until_writable(config: AgentConfig) -> None:
+    """Delays a reload until a stall is over, so that the running agent keeps the leases. It could
+    not exit while a thread of it waits for a disk, and this one could not open its files."""
+    databases = (member.database.data for member in config.members if member.database)
+    wait_for_disks([config.state, *databases])
 
 
 class AgentRuntime:
@@ -148,7 +165,7 @@ class AgentRuntime:
 
     async def _serve(self, settings: MemberConfig, stop: asyncio.Event) -> None:
         identity, clock = settings.member, self._clock
-        settings.state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        await in_file_thread(partial(settings.state.mkdir, 0o700, parents=True, exist_ok=True))
         cgroup = name_for(settings.state)
 
         processes = GuardianClient(
@@ -172,16 +189,16 @@ class AgentRuntime:
             secret = str(handoff.exit_report["ward"]["secret"]) if handoff else ""
             registration = self._witness.guard(identity.group, identity.id, holders, secret)
             processes.set_exit_report(build_exit_report(registration, self._config))
-            driver = create_driver(settings, processes)
-            managed = self._members[settings.name] = ManagedMember(
-                settings, driver, processes, handoff, connection=self._connection, clock=clock
-            )
-            if settings.http:
-                from coord.agent.http.server import HttpServer
+            async with open_driver(settings, processes, clock) as driver:
+                managed = self._members[settings.name] = ManagedMember(
+                    settings, driver, processes, handoff, connection=self._connection, clock=clock
+                )
+                if settings.http:
+                    from coord.agent.http.server import HttpServer
 
-                http = self._http[settings.name] = HttpServer(settings.http, managed)
-                serving = asyncio.create_task(http.run())
-            await managed.run(stop)
+                    http = self._http[settings.name] = HttpServer(settings.http, managed)
+                    serving = asyncio.create_task(http.run())
+                await managed.run(stop)
             self._witness.forget(registration)
             processes.set_exit_report(None)
         finally:

@@ -129,6 +129,7 @@ class DatabaseCode:
     BINARY_LOG_UNLIMITED = Code("The binary logs never expire, and no option asks for that.")
     STATEMENT_REPLICATION = Code("`binlog_format` is not `ROW`, and `options` does not set it.")
     VOLUME_SPACE_LOW = Code("One of the database's volumes has less than 10 % and 10 GiB free.")
+    VOLUME_STALLED = Code("One of the database's volumes has completed no write for 3 s.")
     DATA_SET_ASIDE = Code("The member keeps replaced data. The group's condition stays `ok`.")
 
 

@@ -7,11 +7,15 @@ from contextlib import contextmanager
 
 from coord.agent.databases.checks.examination import Examination
 from coord.agent.databases.checks.ports import why_cannot_listen
+from coord.agent.databases.lineage.group_record import GroupRecord
 from coord.agent.databases.replication.leaving import LeavingStandby
 from coord.agent.databases.settings import Database
-from coord.agent.drivers.base import Driver, RetryLater
+from coord.agent.databases.storage.volumes import Volumes
+from coord.agent.drivers.base import Driver, RetryLater, RoleContext
 from coord.agent.drivers.findings import Finding
 from coord.agent.failsafe import FailsafeState
+from coord.agent.health.dead_disk import DeadDiskRule
+from coord.agent.supervisor.actions import RoleChange
 from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
@@ -34,6 +38,8 @@ class DatabaseDriver(Driver):
     read-only then. It may be called before the member has joined its group.
     """
 
+    role_changes = frozenset(RoleChange)
+    role_specific_start = True
     on_restart: Callable[[str], None] | None = None
     """Set by the agent. Drivers call it through `request_restart`."""
     not_serving: str = ""
@@ -41,16 +47,15 @@ class DatabaseDriver(Driver):
     on_change: Callable[[], None] | None = None
     """Set by the agent. `set_not_serving` calls it after each change."""
     lease_tracker: LeaseTracker | None = None
-    """The member's lease state. Set by the agent."""
+    """The member's lease state, from `use_tracker`."""
     leaving: LeavingStandby | None = None
     """Set by a driver whose commits can wait for standbys."""
     quorum_commit: bool = False
     """Commits wait for some of the synchronous standbys, whichever answer first."""
-    _overdue: frozenset[tuple[int, str]] = frozenset()
-    """The transactions that outlasted the last `prepare_move`. The next `close_sessions` does not
-    wait for them again, and empties this."""
-    _port_problem: str = ""
-    """Why the last `_require_port` failed; empty if it passed."""
+    disk: DeadDiskRule | None = None
+    """What is known about the server's disks, if they are watched."""
+    must_kill: bool = False
+    """The demotion was given up. A shutdown could then hang, or report waiting commits as done."""
 
     @abstractmethod
     async def check(self) -> str:
@@ -88,12 +93,6 @@ class DatabaseDriver(Driver):
         """What may have made the server exit during its start. Blocks, so it runs in a thread."""
         return ()
 
-    async def _require_port(self, settings: Database) -> None:
-        """For `prepare`, which is then repeated until the server can listen."""
-        self._port_problem = await asyncio.to_thread(why_cannot_listen, settings)
-        if self._port_problem:
-            raise RetryLater(self._port_problem)
-
     async def prepare_move(self) -> None:
         """Shortens the primary's shutdown, before routers hold callers for a planned move. The move
         may still be abandoned. Cancelled when the nodes stop waiting, and must not raise."""
@@ -105,6 +104,9 @@ class DatabaseDriver(Driver):
 
     def use_failsafe(self, failsafe: FailsafeState) -> None:
         """Called once, before any other method."""
+
+    def use_tracker(self, tracker: LeaseTracker) -> None:
+        self.lease_tracker = tracker
 
     def session(self) -> bytes | None:
         """The member's current session id."""
@@ -120,3 +122,25 @@ class DatabaseDriver(Driver):
         """Asks the supervisor to restart the server, without using the restart budget."""
         if self.on_restart is not None:
             self.on_restart(reason)
+
+
+class ServerDriver(DatabaseDriver):
+    """The driver of one kind of server. It runs in a `DriverThread`, so it may wait for files. That
+    also runs the hooks."""
+
+    volumes: Volumes
+    group_record: GroupRecord
+    _overdue: frozenset[tuple[int, str]] = frozenset()
+    """The transactions that outlasted the last `prepare_move`. The next `close_sessions` does not
+    wait for them again, and empties this."""
+    _port_problem: str = ""
+    """Why the last `_require_port` failed; empty if it passed."""
+
+    def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
+        return ()
+
+    async def _require_port(self, settings: Database) -> None:
+        """For `prepare`, which is then repeated until the server can listen."""
+        self._port_problem = await asyncio.to_thread(why_cannot_listen, settings)
+        if self._port_problem:
+            raise RetryLater(self._port_problem)

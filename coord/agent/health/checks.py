@@ -3,14 +3,17 @@
 import asyncio
 import math
 import os
+import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from coord.agent.file_calls import RepeatedRead
 from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import without_url
@@ -61,6 +64,10 @@ class Checks:
         self._waiters: dict[str, AnswerWaiter] = {}
         self._timed_out: set[str] = set()
         """The checks whose last run has exceeded a fixed timeout."""
+        self._contexts = {
+            one.ca: RepeatedRead(partial(https_context, one.ca)) for one in checks if one.ca
+        }
+        self._certificates = {one.ca: RepeatedRead(one.ca.read_bytes) for one in checks if one.ca}
         self._host_tasks = self._spawn(About.HOST)
         self._program_tasks: list[asyncio.Task[None]] = []
 
@@ -144,9 +151,11 @@ class Checks:
                 waiter = None if self._awaited(check.name) else self._waiters.get(check.name)
                 return await _check_tcp(check.target[0], waiter)
             case CheckKind.HTTP:
-                return await _check_http(check)
+                tls = await self._contexts[check.ca].get() if check.ca else None
+                return await _check_http(check, tls)
             case CheckKind.GRPC:
-                return await _check_grpc(check)
+                ca = await self._certificates[check.ca].get() if check.ca else None
+                return await _check_grpc(check, ca)
             case CheckKind.COMMAND:
                 result = await self._processes.call(check.target, {})
             case CheckKind.PING:
@@ -174,10 +183,10 @@ async def _check_tcp(address: str, waiter: AnswerWaiter | None) -> str:
     return f"nothing listens at {address}" if is_echo else ""
 
 
-async def _check_http(check: Check) -> str:
+async def _check_http(check: Check, tls: ssl.SSLContext | None = None) -> str:
     import aiohttp  # Takes a tenth of a second to import.
 
-    tls = https_context(check.ca)
+    tls = tls or https_context()
     expects_redirect = 300 <= check.status < 400
     async with (
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as http,
@@ -196,12 +205,12 @@ async def _check_http(check: Check) -> str:
     return f"'{check.body}' is not in {where}the response body"
 
 
-async def _check_grpc(check: Check) -> str:
+async def _check_grpc(check: Check, ca: bytes | None) -> str:
     # A shared connection would answer with its last error for as long as its backoff lasts.
     options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
     options.append(("grpc.min_reconnect_backoff_ms", GRPC_CONNECT_MS))
-    if check.ca:
-        credentials = grpc.ssl_channel_credentials(check.ca.read_bytes())
+    if ca is not None:
+        credentials = grpc.ssl_channel_credentials(ca)
         channel = grpc.aio.secure_channel(check.target[0], credentials, options)
     else:
         channel = grpc.aio.insecure_channel(check.target[0], options)

@@ -5,7 +5,6 @@ A restart does not cure load. So a run stays open, and no others join it in the 
 
 import asyncio
 import logging
-import os
 import re
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -14,7 +13,6 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from coord.agent.health.backlog import Backlog, read_backlog
-from coord.agent.process import procfs
 from coord.agent.settings import HUNG_S, Check, CheckKind
 from coord.core.warnings import MemberCode, StatusWarning
 from coord.net.addresses import split_address
@@ -58,8 +56,6 @@ class AnswerWaiter:
         self._queued = False
         """This run of a TCP check has found room in the backlog."""
         self._has_accepted = False
-        self._blocked: set[tuple[bytes, ...]] | None = None
-        """A database's threads that have waited for a disk ever since it ceased to answer."""
 
     async def wait(self, run: Awaitable[str], *, starting: bool) -> str:
         """Returns the run's error, or why it was given up; empty if it passed."""
@@ -78,7 +74,7 @@ class AnswerWaiter:
         finally:
             answer.cancel()
         if not failure:
-            self._silent_s, self._blocked, self.unanswered = 0, None, False
+            self._silent_s, self.unanswered = 0, False
             if self.warning and self._now() - self._slow_at_s >= SLOW_SHOWN_S:
                 log.info("check '%s' is no longer slow", self._check.name)
                 self.warning = None
@@ -110,19 +106,14 @@ class AnswerWaiter:
     async def _while_ready(self, answer: asyncio.Future[str]) -> str:
         step_ms = effective_ms(self._check.timeout_ms)
         limit_s = max(scaled(HUNG_S), self._silent_s + scaled(RETRY_S))
-        stopped, backlog, gap_s = _state_mark(self._pid, b"T"), None, 0.0
+        stopped, backlog, gap_s = _stop_mark(self._pid), None, 0.0
         sampled_s = self._now()
         while not await _is_done(answer, step_ms / 1000):
             self.unanswered = True
             before, backlog = backlog, await asyncio.to_thread(_backlog_of, self._check)
-            was_stopped, stopped = stopped, _state_mark(self._pid, b"T")
-            if self._check.by_driver and self._blocked != set():
-                blocked = await asyncio.to_thread(_blocked_threads, self._pid)
-                self._blocked = blocked & (self._blocked or blocked)
+            was_stopped, stopped = stopped, _stop_mark(self._pid)
             if answer.done():
                 break
-            if self._blocked:
-                return "no answer, and the server waits for a disk"
             if stopped and stopped == was_stopped:
                 return "no answer, and the process is stopped"
             if before and not backlog:
@@ -172,21 +163,11 @@ def _backlog_of(check: Check) -> Backlog | None:
     return None
 
 
-def _blocked_threads(root: int) -> set[tuple[bytes, ...]]:
-    """The marks of a process tree's threads that are in uninterruptible sleep."""
-    pids, marks = [root], set[tuple[bytes, ...]]()
-    for pid in pids:
-        pids.extend(procfs.children(pid))
-        with suppress(OSError):
-            marks.update(_state_mark(int(one), b"D") for one in os.listdir(f"/proc/{pid}/task"))
-    return marks - {()}
-
-
-def _state_mark(thread: int, state: bytes) -> tuple[bytes, ...]:
-    """Empty unless the thread is in this state. It changes if the thread runs in between, as one
-    does that is throttled with signals, or whose disk is only slow."""
+def _stop_mark(pid: int) -> tuple[bytes, ...]:
+    """Empty unless the process is stopped. It changes if the process runs in between, as one does
+    that is throttled with signals."""
     with suppress(OSError):
-        status = Path(f"/proc/{thread}/status").read_bytes()
-        if b"\nState:\t" + state in status:
+        status = Path(f"/proc/{pid}/status").read_bytes()
+        if b"\nState:\tT" in status:
             return tuple(re.findall(rb"(?:\nPid|ctxt_switches):.*", status))
     return ()

@@ -12,6 +12,7 @@ from coord.agent.process.guardian_client import GuardedProcess
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.supervisor.state import Phase
 from coord.api.v1 import types_pb2
+from coord.core.warnings import DatabaseCode
 from coord.errors import CoordError
 from coord.system.timeouts import scaled
 from coord.wire.diagnostics import MEMBER_WARNINGS_MAX, bounded_warnings
@@ -46,8 +47,10 @@ class DiagnosticsCollector:
     def current(self) -> types_pb2.Diagnostics:
         diagnostics = self._settings()
         of_database = self._database.warnings() if self._database else ()
-        # If the list is cut, the warning that keeps a restart from stopping the server must remain.
-        warnings = (*self._last.warnings, *of_database, *self._program.warnings())
+        # If the list is cut, the warnings that others act on must remain: that of a stalled disk,
+        # and the one that keeps a restart from stopping the server.
+        warnings = [*self._last.warnings, *of_database, *self._program.warnings()]
+        warnings.sort(key=lambda one: one.code != DatabaseCode.VOLUME_STALLED.name)
         add_warnings(diagnostics, bounded_warnings(warnings, MEMBER_WARNINGS_MAX))
         return diagnostics
 

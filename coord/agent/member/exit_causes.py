@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.databases.base import DatabaseDriver
+from coord.agent.file_calls import in_file_thread
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
 from coord.agent.supervisor.failed_starts import ExitCause
@@ -51,7 +52,7 @@ async def find_cause(settings: MemberConfig, status: ExitStatus) -> ExitCause:
         return ExitCause("it must keep running, in the foreground")
     with suppress(OSError, RuntimeError):  # A timeout, or no thread can be started.
         async with asyncio.timeout(scaled(TIMEOUT_S)):
-            if fault := await asyncio.to_thread(lambda: next(_faults(settings, status), "")):
+            if fault := await in_file_thread(lambda: next(_faults(settings, status), "")):
                 return ExitCause(fault, observed=True)
     if status.code in NOT_RUN:
         return ExitCause(f"a command or library is missing or cannot be run; {SEE_OUTPUT}")
@@ -67,7 +68,7 @@ async def find_server_cause(driver: DatabaseDriver) -> str:
 
     with suppress(OSError, RuntimeError):
         async with asyncio.timeout(scaled(SERVER_TIMEOUT_S)):
-            if fault := await asyncio.to_thread(find):
+            if fault := await in_file_thread(find):
                 return fault
     return "see the server's log or the agent's, or run `coord-agent check`"
 

@@ -390,7 +390,7 @@ class ManagedMember:
     def _share_tracker(self, tracker: LeaseTracker) -> None:
         self._rolling_restart.use_tracker(tracker)
         if self._database is not None:
-            self._database.lease_tracker = tracker
+            self._database.use_tracker(tracker)
 
 
 def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan) -> Rules:

@@ -74,6 +74,7 @@ class ProgramRunner:
         if isinstance(driver, DatabaseDriver):
             session.prepare_move = driver.prepare_move
             session.close_sessions = driver.close_sessions
+            session.disk = driver.disk
 
     @property
     def pid(self) -> int | None:
@@ -105,6 +106,7 @@ class ProgramRunner:
         self._monitor(process)
 
     def stop(self, reason: str, *, kill: bool) -> None:
+        kill |= isinstance(self._driver, DatabaseDriver) and self._driver.must_kill
         log.info("stopping the program%s: %s", " with SIGKILL" if kill else "", reason)
         self._checks.stop()
         if self.process is not None:
@@ -159,10 +161,18 @@ class ProgramRunner:
         self._checks.close()
 
     def _checked(self, name: str, passed: bool, reason: str) -> None:
+        if not passed and self._waits_for_disk(name):
+            return
         hang = None
         if isinstance(self._driver, DatabaseDriver) and self._checks.unanswered:
             hang = Hang.OFFER_SLOT if self._driver.is_replaceable() else Hang.KEEP_SLOT
         self._apply(self._supervisor.checked(self._now(), name, passed, reason, hang))
+
+    def _waits_for_disk(self, check: str) -> bool:
+        """Then `DeadDiskRule` decides, and not this check."""
+        disk = self._driver.disk if isinstance(self._driver, DatabaseDriver) else None
+        about_host = self._supervisor.rules.checks[check].host
+        return disk is not None and disk.explains_failures and not about_host
 
     def _launch(self, context: RoleContext) -> None:
         settings = self._settings

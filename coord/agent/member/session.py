@@ -9,6 +9,7 @@ from typing import Final
 from coord.agent.config.member import MemberConfig
 from coord.agent.drivers.base import RoleContext
 from coord.agent.failsafe import FailsafeState
+from coord.agent.health.dead_disk import DeadDiskRule
 from coord.agent.member.handoff import AgentHandoff
 from coord.agent.member.tasks import BackgroundTasks
 from coord.agent.process.guardian_client import GuardianClient
@@ -30,6 +31,7 @@ from coord.errors import (
 )
 from coord.interfaces import Clock, MemberMs
 from coord.system import timeouts
+from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.agent")
 
@@ -37,6 +39,8 @@ JOIN_TIMEOUT_MS: Final = 10_000
 JOIN_RETRY_S: Final = 1.0
 """Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
 ROLES_TIMEOUT_S: Final = 5.0
+KILL_S: Final = 2.0
+"""How long a server on a dead disk gets to exit."""
 FATAL_JOIN_ERRORS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
 """Errors on joining that only a configuration change can fix."""
 SESSION_FILE: Final = "session.json"
@@ -89,6 +93,8 @@ class GroupSession:
         self.prepare_move: Callable[[], Awaitable[None]] | None = None
         self.close_sessions: Callable[[], Awaitable[None]] | None = None
         """A database's steps before and after routers drain. Set them before `join`."""
+        self.disk: DeadDiskRule | None = None
+        """That of a database."""
         self.member = self._new_member(inherited, until_ms)
 
     async def join(
@@ -274,7 +280,18 @@ class GroupSession:
             return
         self._stopped.clear()
         self._apply(self._supervisor.demoted(self._now(), grant))
+        while self.disk is not None and not self._stopped.is_set():
+            await wait_at_most(self._stopped, KILL_S)
+            if self.disk.dead and not self._stopped.is_set():
+                self._let_lease_expire()
         await self._stopped.wait()
+
+    def _let_lease_expire(self) -> None:
+        """A process that waits for a dead disk may never exit, so no stop can be confirmed. The
+        guardian has killed all of them when the lease ends, and none runs again after that."""
+        if self.member.lease_left_ms():
+            log.error("the server has not exited, and its disk is dead: letting the lease expire")
+            self.member.simulate_partition(2 * self.member.lease_ms)
 
     def _handle_update(self) -> None:
         """Handles a message from the coordinator, or promises that extend the lease."""

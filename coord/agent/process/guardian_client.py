@@ -13,7 +13,7 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.exit_status import GUARDIAN_KILLED, ExitStatus
@@ -44,6 +44,19 @@ class GuardedProcess:
         self.pid: asyncio.Future[int] = loop.create_future()
         """Cancelled if it was never started."""
         self.ended: asyncio.Future[ExitStatus] = loop.create_future()
+
+
+class Processes(Protocol):
+    """The part of `GuardianClient` with which a database's driver runs its tools."""
+
+    def run(
+        self, argv: Sequence[str], env: Mapping[str, str], *, stop: tuple[int, int] = ...
+    ) -> GuardedProcess:
+        """Only the result's `ended` may be used."""
+
+    def stop(self, process: GuardedProcess) -> None: ...
+
+    def send_signal(self, process: GuardedProcess, number: int) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,12 +13,15 @@ import shutil
 import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from functools import partial
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from pathlib import Path
 from typing import Any, Final, Self
 
 from coord.agent.settings import VirtualIp
+from coord.agent.worker_loop import WorkerLoop
 from coord.errors import Unavailable
 from coord.system.timeouts import scaled
 
@@ -32,6 +35,9 @@ RECORDS_VARIABLE: Final = "COORD_VIRTUAL_IPS"
 """A directory in which `deploy/virtual-ip clear` finds the addresses to remove. systemd runs that
 when the service has stopped."""
 
+_worker: ContextVar[WorkerLoop] = ContextVar("worker")
+_programs: dict[tuple[str, str], str] = {}
+"""By name and search path."""
 _timed_out: dict[asyncio.subprocess.Process, str] = {}
 """Killed runs of `ip` and their commands, until they are seen to have exited. One that waits in the
 kernel can still add an address, so nothing counts as read or removed meanwhile."""
@@ -255,12 +261,27 @@ def protect_secondaries(virtual: VirtualIp) -> None:
 
 
 def find_program(name: str) -> str | None:
-    """Also looks where Debian keeps `ip`, which an ordinary user's PATH lacks."""
-    return shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
+    """Also looks where Debian keeps `ip`, which an ordinary user's PATH lacks. Uses no disk for
+    a program that it has found before."""
+    path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+    if (name, path) not in _programs and (found := shutil.which(name, path=path)):
+        _programs[name, path] = found
+    return _programs.get((name, path))
+
+
+def use_worker() -> None:
+    """From now on, this task and those that it creates start programs in another thread, because
+    that waits for their disk."""
+    _worker.set(WorkerLoop("virtual-ip"))
 
 
 async def run(program: str, *arguments: str) -> str:
     """Returns the output. Raises Unavailable with the program's message."""
+    work, worker = partial(_run, program, *arguments), _worker.get(None)
+    return await (worker.call(work) if worker else work())
+
+
+async def _run(program: str, *arguments: str) -> str:
     pipe, command = asyncio.subprocess.PIPE, " ".join((program, *arguments))
     for earlier in list(_timed_out):
         if earlier.returncode is None:

@@ -93,6 +93,7 @@ class AddressKeeper:
         return ("sh", "-c", "; ".join([*lines, 'exec "$@"']), "sh", *demote) if lines else demote
 
     async def _run(self) -> None:
+        host.use_worker()
         supervisor = self._supervisor
         while True:
             self._changed.clear()
@@ -148,6 +149,8 @@ class AddressKeeper:
                 await host.remove(replace(virtual, address=other.address))
         lease_s = math.ceil(self._supervisor.lease_ms / 1000)
         await host.add(interface, lease_s + INTERVAL_S + LIFETIME_SLACK_S)
+        if self._supervisor.holding is None:  # `ip` may have waited long for a disk.
+            return
         rounds = self._rounds[virtual]
         self._rounds[virtual] += 1
         if rounds < FIRST_ANNOUNCEMENTS or rounds % ANNOUNCE_EVERY == 0:

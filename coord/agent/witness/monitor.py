@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from coord.agent.file_calls import in_file_thread
 from coord.agent.process.procfs import open_process
 from coord.agent.witness import registry
 from coord.agent.witness.registry import MonitoredMember
@@ -185,7 +186,7 @@ class Witness:
                 replace(entry, holders=dict(entry.holders)) for entry in self._members.values()
             ]
             try:
-                await asyncio.to_thread(registry.write, self._directory, copies)
+                await in_file_thread(registry.write, self._directory, copies)
             except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
                 log.warning("cannot save the witness registrations: %s", error)
                 failure = error

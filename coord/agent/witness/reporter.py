@@ -5,6 +5,7 @@ import logging
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from coord.agent.file_calls import in_file_thread
 from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2
@@ -65,7 +66,7 @@ class Reporter:
     async def resume(self) -> None:
         """Sends the reports that earlier processes have kept."""
         if self._state is not None:
-            for member in await asyncio.to_thread(pending.read, self._state):
+            for member in await in_file_thread(pending.read, self._state):
                 self.report(member)
 
     def report(self, member: MonitoredMember) -> None:
@@ -159,6 +160,6 @@ async def _in_thread(
     call: Callable[[Path, MonitoredMember], object], state: Path, member: MonitoredMember
 ) -> object:
     try:
-        return await asyncio.to_thread(call, state, member)
+        return await in_file_thread(call, state, member)
     except RuntimeError:  # No thread could be started. The report is sent all the same.
         return None

@@ -14,7 +14,8 @@ pytestmark = pytest.mark.slow
 
 LATE_IMPORTS = """
 import asyncio, sys
-from coord.agent.driver_registry import create_driver
+from coord.agent.driver_registry import open_driver
+from coord.system import SystemClock
 from coord.agent.runtime import load_modules
 from coord.agent.config.load import load
 
@@ -23,7 +24,8 @@ load_modules(plan)
 loaded = set(sys.modules)
 
 async def play():
-    create_driver(plan.members[0], None)
+    async with open_driver(plan.members[0], None, SystemClock()):
+        pass
 
 asyncio.run(play())
 print(*(name for name in sys.modules if name.startswith("coord") and name not in loaded))

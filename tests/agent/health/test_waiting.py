@@ -1,21 +1,17 @@
 """Checks without a timeout tell slow programs from hung ones."""
 
 import asyncio
-import os
 import signal
 import socket
-import sys
-from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from contextlib import ExitStack, asynccontextmanager, closing
 
 import grpc
 import pytest
 from grpc_health.v1 import health, health_pb2_grpc
 
 from coord.agent.health.checks import Checks
-from coord.agent.process import procfs
 from coord.agent.settings import About, Check, CheckKind
 from coord.system import timeouts
-from coord.system.process import process_stat
 from tests.support.agent.group import MEDIUM
 from tests.support.cluster.coordctl import invoke_coordctl
 from tools.polling import eventually
@@ -23,11 +19,6 @@ from tools.polling import eventually
 pytestmark = pytest.mark.slow
 
 DEFAULT = timeouts.DefaultMs(1000)
-BLOCKED = """
-import os, sys
-os.posix_spawnp("true", ["true"], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, sys.argv[1], 0, 0)])
-"""
-"""Sleeps uninterruptibly, as on a hung disk, until the named pipe has a writer."""
 
 
 @pytest.fixture(autouse=True)
@@ -172,26 +163,6 @@ async def test_a_grpc_server_at_its_limit_is_only_slow(listener, monkeypatch):
             assert checks.warnings()
     finally:
         await server.stop(None)
-
-
-async def test_a_database_is_not_waited_for_while_its_disk_hangs(listener, tmp_path):
-    os.mkfifo(pipe := tmp_path / "pipe")
-    command = ("sh", "-c", '"$@"; true', "sh", sys.executable, "-ISc", BLOCKED, pipe)
-    server = await asyncio.create_subprocess_exec(*command, start_new_session=True)
-    try:
-        (worker,) = await eventually(lambda: procfs.children(server.pid))
-        await eventually(lambda: procfs.children(worker) and process_stat(worker).state == "D")
-        async with checking(listener, pid=server.pid, by_driver=True) as (_, results):
-            for _ in range(3):
-                assert "waits for a disk" in await results.get()
-            pipe.write_text("")
-            while "waits for a disk" in (failure := await results.get()):
-                pass
-            assert "no answer for" in failure
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(server.pid, signal.SIGKILL)
-        await server.wait()
 
 
 async def test_accepting_without_answering_passes_only_a_tcp_check(listener):

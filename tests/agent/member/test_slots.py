@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from coord.agent.config.load import load
-from coord.agent.driver_registry import create_driver
+from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member.managed import ManagedMember
 from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
@@ -25,7 +25,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
     clock, stop = SystemClock(), asyncio.Event()
     connection = SharedConnection(endpoints=cluster.endpoints, clock=clock)
     async with guarded(tmp_path) as (processes, _):
-        hooks = create_driver(settings, processes)
+        hooks = HookDriver(settings.program, settings.hooks, processes)
         agent = ManagedMember(settings, hooks, processes, None, connection=connection, clock=clock)
         running = asyncio.create_task(agent.run(stop))
         try:

@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.agent.databases.settings import Database
 from coord.agent.databases.storage.data_directory import run_tool
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError
 from coord.system.files import write_atomically
 
@@ -29,7 +29,7 @@ SHOWN_LINES: Final = 5
 class Scratch:
     """Programs run as the server's user. Methods raise StorageError with what a program wrote."""
 
-    def __init__(self, settings: Database, processes: GuardianClient, path: Path) -> None:
+    def __init__(self, settings: Database, processes: Processes, path: Path) -> None:
         self.path = path
         self._settings = settings
         self._processes = processes
@@ -90,7 +90,7 @@ class Scratch:
 
 
 @contextmanager
-def scratch_directory(settings: Database, processes: GuardianClient) -> Iterator[Scratch]:
+def scratch_directory(settings: Database, processes: Processes) -> Iterator[Scratch]:
     """Only the server's user can enter it. It is deleted afterwards. Raises StorageError."""
     parent = Path(tempfile.gettempdir())
     if len(os.fsencode(parent)) > MAX_PARENT_BYTES or not server_can(settings, "-x", parent):

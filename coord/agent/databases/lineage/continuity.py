@@ -7,6 +7,7 @@ back in place without a reboot goes unnoticed here; only the lineage record reve
 
 import hashlib
 import os
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -58,3 +59,27 @@ def unchanged(data: Path) -> bool:
         return recent and identity == _identity(status)
     except (OSError, ValueError):
         return False
+
+
+class Marker:
+    """Rewrites the file in the background, so that a busy disk does not delay the monitors."""
+
+    def __init__(self, data: Path) -> None:
+        self._data = data
+        self._thread = ThreadPoolExecutor(1, "continuity")
+        self._writing: Future[None] | None = None
+        """The last write. There is at most one at a time, and none is queued."""
+
+    def mark(self) -> None:
+        if self._writing is None or self._writing.done():
+            self._writing = self._thread.submit(mark, self._data)
+
+    def wait(self) -> None:
+        """Blocks until no write is pending."""
+        if self._writing is not None:
+            self._writing.result()
+
+    def clear(self) -> None:
+        """Blocks. No earlier `mark` takes effect afterwards."""
+        self.wait()
+        clear(self._data)

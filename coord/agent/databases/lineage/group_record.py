@@ -7,16 +7,20 @@ the promotable members "heirs".
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
+
+from google.protobuf.message import Message
 
 from coord.agent.databases.lineage.rules import LineageRecord
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.replication.leaving import LeavingStandby
 from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
-from coord.api.v1 import discovery_pb2, member_pb2
+from coord.agent.worker_loop import on_agent_loop
+from coord.api.v1 import discovery_pb2, member_pb2, types_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
-from coord.client.discovery import Client
+from coord.client.discovery import Client, Response
 from coord.client.records import MemberStatus
 from coord.client.transport.channel import OPTIONS
 from coord.client.transport.pool import ChannelPool
@@ -77,6 +81,13 @@ def nearby(members: Sequence[MemberStatus], primary: str) -> set[str]:
     return {member for member, region in regions.items() if own and region in (own, "")}
 
 
+class _Client(Client):
+    """Can be used from the driver's thread."""
+
+    async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
+        return await on_agent_loop(partial(super()._call, method, request, kind))
+
+
 class GroupRecord:
     """Must be created in a running event loop. Methods raise CoordError."""
 
@@ -115,20 +126,25 @@ class GroupRecord:
             options=OPTIONS,
             **credentials,  # type: ignore[arg-type]
         )
-        self.client = Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
+        self.client = _Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
 
     async def read(self) -> GroupState:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
+
+    async def members(self) -> Sequence[types_pb2.Member]:
+        """A linearizable read of the members, with their diagnostics."""
+        request = discovery_pb2.ListMembersRequest(group=self._group)
+        found = await self.client._call("ListMembers", request, discovery_pb2.ListMembersResponse)
+        return found.members
 
     async def is_nearby(self, primary: str, standby: str) -> bool:
         return standby in nearby(await self.client.members(self._group), primary)
 
     async def synchronous_of(self, member: str) -> str:
         """The value of `synchronous` that a member reports, or "" if the nodes do not know it."""
-        request = discovery_pb2.ListMembersRequest(group=self._group)
-        found = await self.client._call("ListMembers", request, discovery_pb2.ListMembersResponse)
-        values = (one.settings.get("synchronous", "") for one in found.members if one.id == member)
+        members = await self.members()
+        values = (one.settings.get("synchronous", "") for one in members if one.id == member)
         return next(values, "")
 
     async def should_give_up_promotion(self) -> bool:
@@ -242,6 +258,11 @@ class GroupRecord:
         self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False
     ) -> GroupState:
         """`in_doubt`: an earlier attempt with this request id may be in a log."""
+        return self._record_from_proto(await on_agent_loop(partial(self._send, request, in_doubt)))
+
+    async def _send(
+        self, request: member_pb2.HeirsRequest, in_doubt: bool
+    ) -> member_pb2.HeirsResponse:
         changing = bool(request.slot_term.term)
         if changing:
             request.session_id = self._session() or b""
@@ -255,7 +276,7 @@ class GroupRecord:
             await asyncio.sleep(wait_ms / 1000)
             timeout_s = nodes.attempt_timeout_s(scaled(TIMEOUT_MS) / 1000, scaled(RPC_TIMEOUT_S))
             try:
-                response = await nodes.call(
+                response: member_pb2.HeirsResponse = await nodes.call(
                     endpoint, MemberServiceStub, "Heirs", request, timeout_s, changing=changing
                 )
             except CoordError as error:
@@ -271,7 +292,7 @@ class GroupRecord:
                 refusals.mark_failed(endpoint)
                 continue
             nodes.endpoints.mark_healthy(endpoint)
-            return self._record_from_proto(response)
+            return response
         if in_doubt:
             raise OutcomeUnknown(
                 f"the promotable members of {self._group} may have been recorded ({last_error})"

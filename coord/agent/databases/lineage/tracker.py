@@ -71,6 +71,7 @@ class LineageTracker:
         self._group_record = group_record
         self._clock = clock
         self._directory = settings.data
+        self.marker = continuity.Marker(settings.data)
         self._restores = bool(settings.bootstrap_command)
         self._restoring: list[str] = []
         """The members last seen with a bootstrap_command. They may be down after a failure."""
@@ -168,12 +169,12 @@ class LineageTracker:
     def _verify(self, own: History) -> None:
         self.verified |= self._target is not None and own.contains(self._target)
         if self.verified:
-            continuity.mark(self._directory)
+            self.marker.mark()
 
     def reset(self) -> None:
         """Call before the data is replaced."""
         self.verified, self._target = False, None
-        continuity.clear(self._directory)
+        self.marker.clear()
 
     async def why_not_promotable(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
@@ -330,7 +331,8 @@ class LineageTracker:
             self._slot, self._data = slot, data
             await self._write(replaces)
             self.verified = True
-            continuity.mark(self._directory)
+            self.marker.mark()
+            self.marker.wait()  # A new database is moved into the directory next.
 
     async def refresh(
         self,
@@ -354,7 +356,7 @@ class LineageTracker:
                 promotable=old.promotable if promotable is None else promotable,
                 slack=old.slack if promotable is None else slack,
             )
-            continuity.mark(self._directory)
+            self.marker.mark()
             if promotable is None and self._group_record.failsafe.offline:
                 return  # Waiting for a node would only delay the caller's checks.
             written = self._written

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from coord.agent.databases.base import DatabaseDriver
+from coord.agent.databases.base import ServerDriver
 from coord.agent.databases.bootstrap import HAS_DATA
 from coord.agent.databases.checks.examination import Examination, with_set_aside
 from coord.agent.databases.mysql.checks import preflight
@@ -33,11 +33,9 @@ from coord.agent.databases.mysql.start.startup import Startup
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectoryLock
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.databases.storage.volumes import Volumes
 from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.failsafe import FailsafeState
 from coord.agent.settings import Identity
 from coord.agent.supervisor.actions import RoleChange
 from coord.core.replication import Replication, ReplicationState
@@ -52,16 +50,12 @@ HOOK_DELAY_S: Final = 10
 """How long `on_standby` waits for replication to start."""
 
 
-class SemisyncDriver(DatabaseDriver):
-    """See `base.DatabaseDriver`. Must be created in a running event loop."""
-
-    role_changes = frozenset(RoleChange)
-    role_specific_start = True
+class SemisyncDriver(ServerDriver):
+    """See `base.ServerDriver`. Must be created in a running event loop."""
 
     def __init__(
         self, identity: Identity, control: ReplicationControl, hooks: HookDriver, clock: Clock
     ) -> None:
-        """`hooks` run after the server has taken its role."""
         self._context = Context(
             identity, control, clock, self._restart, self.set_not_serving, self.session
         )
@@ -102,7 +96,7 @@ class SemisyncDriver(DatabaseDriver):
         self._granted_term = 0
         """The term of the last attempt at promotion. Only a term's first attempt begins by clearing
         the problem, so that a refusal stays reported during the retries."""
-        self._volumes = Volumes(self._server.directories, clock)
+        self.volumes, self.group_record = self._context.volumes, self._context.group_record
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
         """This agent found a stopped server whose data an agent has run before. They may be behind
         the group, so the member reports a problem until they are compared. A grant clears it."""
@@ -112,14 +106,11 @@ class SemisyncDriver(DatabaseDriver):
             # The first heartbeat precedes `resume`, and a problem would cost a primary its role.
             self._cold_start, self._fallback_status = False, None
 
-    def use_failsafe(self, failsafe: FailsafeState) -> None:
-        self._context.group_record.failsafe = failsafe
-
     @property
     def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
         problem = self._context.problem or self._context.bootstrap.problem
-        return self._port_problem or self._volumes.problem or problem or unchecked
+        return self._port_problem or self.volumes.problem or problem or unchecked
 
     # ---- before the server starts ----
 
@@ -127,11 +118,12 @@ class SemisyncDriver(DatabaseDriver):
         self._stop_tasks()
         self.set_not_serving("")
         self._context.forget_server()
+        self._context.tracker.marker.wait()
         self._lock.acquire()
         await self._require_port(self._server.settings)
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
-        while await asyncio.to_thread(self._volumes.test):  # noqa: ASYNC110
+        while await asyncio.to_thread(self.volumes.test):  # noqa: ASYNC110
             await asyncio.sleep(MONITOR_S)
         if role_context.term:
             self._cold_start = False
@@ -148,9 +140,6 @@ class SemisyncDriver(DatabaseDriver):
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command()
-
-    def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
-        return self._hooks.cleanup_command(role_context)
 
     # ---- status ----
 
@@ -171,7 +160,7 @@ class SemisyncDriver(DatabaseDriver):
         return isinstance(role, PrimaryMonitor) and role.is_replaceable and not self.not_serving
 
     def warnings(self) -> tuple[StatusWarning, ...]:
-        return (*filter(None, [self._login.warning]), *self._volumes.warnings)
+        return (*filter(None, [self._login.warning]), *self.volumes.warnings)
 
     def start_faults(self) -> Iterable[Finding]:
         return preflight.start_faults(self._server.settings)
@@ -214,8 +203,6 @@ class SemisyncDriver(DatabaseDriver):
             ):
                 with suppress(TimeoutError):
                     await asyncio.wait_for(standby.following.wait(), HOOK_DELAY_S)
-        if change in self._hooks.role_changes:
-            await self._hooks.change_role(change, role_context)
 
     def _standby(self) -> StandbyMonitor:
         if isinstance(self._role, StandbyMonitor):
@@ -251,7 +238,7 @@ class SemisyncDriver(DatabaseDriver):
         self._run(primary)
 
     async def prepare_move(self) -> None:
-        if not self._volumes.problem:
+        if not self.volumes.problem:
             sessions = MysqlSessions(self._server, self._clock)
             self._overdue = await sessions.wait_for_transactions(self.lease_tracker)
 
@@ -266,7 +253,7 @@ class SemisyncDriver(DatabaseDriver):
         if not isinstance(role, PrimaryMonitor):
             return
         self._role = role  # It may stay writable for a moment without being fenced.
-        if self._volumes.problem and self._server.settings.synchronous_mode != SynchronousMode.OFF:
+        if self.volumes.problem and self._server.settings.synchronous_mode != SynchronousMode.OFF:
             # A server that waits for disk space cannot shut down.
             self._server.signal(signal.SIGKILL)
             return

@@ -30,7 +30,7 @@ from coord.agent.databases.mysql.server.state import ReplicaStatus, ServerState,
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.storage.volumes import why_unwritable
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import Clock
@@ -326,7 +326,7 @@ class MariadbDriver(SemisyncDriver):
         identity: Identity,
         settings: Mariadb,
         hooks: HookDriver,
-        processes: GuardianClient,
+        processes: Processes,
         clock: Clock,
     ) -> None:
         server = MariadbServer(settings, identity.id, processes, SystemRandomSource())
@@ -335,7 +335,7 @@ class MariadbDriver(SemisyncDriver):
     async def prepare_move(self) -> None:
         """A shutdown writes all changed pages. Older servers have no way to do that beforehand."""
         await super().prepare_move()
-        if self._volumes.problem:
+        if self.volumes.problem:
             return
         try:
             await self._server.query(

@@ -29,7 +29,7 @@ from coord.agent.databases.mysql.server.state import (
 )
 from coord.agent.databases.replication.history import History
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.agent.settings import Identity
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import Clock
@@ -175,7 +175,7 @@ class MysqlDriver(SemisyncDriver):
         identity: Identity,
         settings: Mysql,
         hooks: HookDriver,
-        processes: GuardianClient,
+        processes: Processes,
         clock: Clock,
     ) -> None:
         server = MysqlServer(settings, identity.id, processes, SystemRandomSource())

@@ -18,10 +18,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final, assert_never
 
-from coord.agent.databases.base import DatabaseDriver, retried
+from coord.agent.databases.base import ServerDriver, retried
 from coord.agent.databases.bootstrap import Bootstrap
 from coord.agent.databases.checks.examination import Examination, with_set_aside
-from coord.agent.databases.lineage import continuity
 from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
 from coord.agent.databases.lineage.rules import Acks, PromotionStep
 from coord.agent.databases.lineage.tracker import LineageTracker
@@ -54,8 +53,7 @@ from coord.agent.databases.storage.volumes import Volumes
 from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.hooks import HookDriver
-from coord.agent.failsafe import FailsafeState
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.agent.settings import Identity
 from coord.agent.supervisor.actions import RoleChange
 from coord.core.replication import Replication
@@ -70,43 +68,39 @@ CHECKPOINT_S: Final = 60.0
 """The limit for the checkpoint before a demotion."""
 
 
-class PostgresDriver(DatabaseDriver):
-    """See `base.DatabaseDriver`. Must be created in a running event loop."""
-
-    role_changes = frozenset(RoleChange)
-    role_specific_start = True
+class PostgresDriver(ServerDriver):
+    """See `base.ServerDriver`. Must be created in a running event loop."""
 
     def __init__(
         self,
         identity: Identity,
         settings: Postgres,
         hooks: HookDriver,
-        processes: GuardianClient,
+        processes: Processes,
         clock: Clock,
     ) -> None:
-        """`hooks` run after the server has changed its role, for example to move an address."""
-        self._hooks = hooks
         self._server = server = Server(settings, identity.id)
         self._cloner = Cloner(server, identity.id, processes)
         self._lock = DataDirectoryLock(settings.data, PID_FILE)
-        self._group_record = GroupRecord(identity, clock, self.session)
-        self.leaving = self._group_record.leaving
+        self.group_record = GroupRecord(identity, clock, self.session)
+        self.leaving = self.group_record.leaving
         self.leaving.needs_standby = settings.synchronous_mode == SynchronousMode.STRICT
         self.quorum_commit = bool(settings.synchronous_quorum)
         self._lineage = LineageTracker(
-            identity, self._group_record, clock, settings, Acks.ALL, self._read_peer
+            identity, self.group_record, clock, settings, Acks.ALL, self._read_peer
         )
+        self.volumes = Volumes(server.directories, clock, server.space_needed)
         self._context = Context(
             identity,
             server,
-            self._group_record,
+            self.group_record,
             self._lineage,
             clock,
             self.request_restart,
             self.set_not_serving,
+            self.volumes,
         )
         self._bootstrap = Bootstrap(settings, POSTGRES, clock, self.set_not_serving)
-        self._volumes = Volumes(server.directories, clock, server.space_needed)
         self._archive = ArchiveMonitor(self._context)
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
@@ -143,9 +137,6 @@ class PostgresDriver(DatabaseDriver):
         with suppress(StorageError, OSError):  # `prepare` reports it.
             self._unadopted = None if server.is_managed else server.control()
 
-    def use_failsafe(self, failsafe: FailsafeState) -> None:
-        self._group_record.failsafe = failsafe
-
     async def _read_peer(self, address: str) -> History | None:
         return await eligibility.read_peer(self._context, address)
 
@@ -157,7 +148,7 @@ class PostgresDriver(DatabaseDriver):
         stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         problem = self._port_problem or self._problem or running or self._health.problem
-        return problem or self._volumes.problem or self._bootstrap.problem or unchecked
+        return problem or self.volumes.problem or self._bootstrap.problem or unchecked
 
     async def check(self) -> str:
         failure = await self._health.run()
@@ -191,7 +182,7 @@ class PostgresDriver(DatabaseDriver):
     def warnings(self) -> tuple[StatusWarning, ...]:
         own = self._monitor.warnings if isinstance(self._monitor, PrimaryMonitor) else ()
         login = filter(None, [self._health.warning])
-        return (*login, *self._archive.warnings, *own, *self._volumes.warnings)
+        return (*login, *self._archive.warnings, *own, *self.volumes.warnings)
 
     async def progress(self) -> int | None:
         if self._monitor and self._monitor.progress is not None:
@@ -204,9 +195,6 @@ class PostgresDriver(DatabaseDriver):
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command(self._executable)
-
-    def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
-        return self._hooks.cleanup_command(role_context)
 
     # ---- before the server starts ----
 
@@ -223,6 +211,7 @@ class PostgresDriver(DatabaseDriver):
         self._health = HealthCheck(self._server, self._context.clock)
         await self._server.disconnect()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
+        self._lineage.marker.wait()
         self._lock.acquire()
         self._reload_due = False
         await self._require_port(self._server.settings)
@@ -317,11 +306,11 @@ class PostgresDriver(DatabaseDriver):
 
     async def _read_record(self, facts: StartFacts) -> None:
         if facts.role_context.term:
-            facts.group_state = await self._group_record.read()
+            facts.group_state = await self.group_record.read()
         else:
             with suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(OFFLINE_S):
-                    facts.group_state = await self._group_record.read()
+                    facts.group_state = await self.group_record.read()
         if facts.group_state.data:
             self._note_group_has_data()
 
@@ -332,7 +321,7 @@ class PostgresDriver(DatabaseDriver):
     async def _finish_creation(self, identifier: str) -> None:
         self._bootstrap.end()
         if not (self._server.data / "PG_VERSION").exists():
-            continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
+            self._lineage.marker.clear()  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
     async def _keep_wal(self, facts: StartFacts) -> None:
@@ -388,14 +377,14 @@ class PostgresDriver(DatabaseDriver):
             self._monitor = self._new_standby_monitor()
             self._monitor.start()
         elif not self._server.is_standby:
-            if self._group_record.failsafe.enabled:
+            if self.group_record.failsafe.enabled:
                 self._monitor = ResumedPrimary(self._context)
                 self._monitor.start()
             self._resuming = asyncio.create_task(self._resume_primary(role_context))
 
     async def _resume_primary(self, role_context: RoleContext) -> None:
         while True:
-            if self._group_record.failsafe.offline:
+            if self.group_record.failsafe.offline:
                 await asyncio.sleep(CYCLE_S)
                 continue
             try:
@@ -428,12 +417,10 @@ class PostgresDriver(DatabaseDriver):
             if other and not server.keeps_upstream:
                 with retried():
                     await self._monitor.follow(role_context.primary_address)
-        if change in self._hooks.role_changes:
-            await self._hooks.change_role(change, role_context)
 
     async def prepare_move(self) -> None:
         monitor = self._monitor
-        if isinstance(monitor, PrimaryMonitor) and not self._volumes.problem:
+        if isinstance(monitor, PrimaryMonitor) and not self.volumes.problem:
             sessions = PostgresSessions(self._server, self._context.clock)
             _, self._overdue = await asyncio.gather(
                 monitor.checkpoint(), sessions.wait_for_transactions(self.lease_tracker)
@@ -449,7 +436,7 @@ class PostgresDriver(DatabaseDriver):
         server = self._server
         if not isinstance(self._monitor, PrimaryMonitor):
             return
-        if self._volumes.problem and server.settings.synchronous_mode != SynchronousMode.OFF:
+        if self.volumes.problem and server.settings.synchronous_mode != SynchronousMode.OFF:
             # There is no space for a checkpoint, and the standbys have every acknowledged commit.
             server.signal(signal.SIGQUIT)
             return
@@ -495,7 +482,7 @@ class PostgresDriver(DatabaseDriver):
             await primary.start(promoted=state.in_recovery)
 
     async def _claim(self, role_context: RoleContext, state: ServerState) -> PrimaryMonitor:
-        group_state, control = await self._group_record.read(), self._server.require_control()
+        group_state, control = await self.group_record.read(), self._server.require_control()
         complete: set[str] = set()
         succeeds = group_state.record.primary != role_context.member
         if group_state.record.slack and succeeds and isinstance(self._monitor, StandbyMonitor):

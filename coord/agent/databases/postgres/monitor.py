@@ -11,6 +11,7 @@ from coord.agent.databases.lineage.group_record import GroupRecord
 from coord.agent.databases.lineage.tracker import LineageTracker
 from coord.agent.databases.postgres.server.local import Server
 from coord.agent.databases.postgres.server.session import SqlSession
+from coord.agent.databases.storage.volumes import Volumes
 from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError
@@ -35,10 +36,11 @@ class Context:
     clock: Clock
     restart: Callable[[str], None]
     set_not_serving: Callable[[str], None]
+    volumes: Volumes
     _writer: ThreadPoolExecutor = field(default_factory=lambda: ThreadPoolExecutor(1))
 
     async def write(self, change: Callable[[], None]) -> None:
-        """Changes files in the order of the calls, in a thread: fsync must not delay heartbeats."""
+        """Changes files in the order of the calls, in a thread: fsync should delay no other job."""
         await asyncio.get_running_loop().run_in_executor(self._writer, change)
 
     async def other_members(self) -> list[str]:

@@ -22,7 +22,7 @@ from coord.agent.databases.storage.layout import MYSQL, POSTGRES, Layout, is_emp
 from coord.agent.databases.storage.leftovers import adopt_leftovers
 from coord.agent.databases.storage.replacement import NEW, SEALED, Replacement
 from coord.agent.process.exit_status import ExitStatus
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError, Unavailable
 from coord.net.addresses import validate_address
@@ -86,7 +86,7 @@ class DataDirectory:
         return await self._do(Replacement.scratch)
 
     async def run_clone_command(
-        self, processes: GuardianClient, target: Path, primary: str, environment: Mapping[str, str]
+        self, processes: Processes, target: Path, primary: str, environment: Mapping[str, str]
     ) -> None:
         """Raises Unavailable if it fails."""
         try:  # The command may put the host into a shell's or another syntax.
@@ -97,13 +97,13 @@ class DataDirectory:
         values["user"] = self._settings.remote_role
         await self._run_command(processes, "clone_command", values, environment)
 
-    async def run_bootstrap_command(self, processes: GuardianClient, target: Path) -> None:
+    async def run_bootstrap_command(self, processes: Processes, target: Path) -> None:
         """Raises Unavailable if it fails."""
         await self._run_command(processes, "bootstrap_command", {"target": str(target)}, {})
 
     async def _run_command(
         self,
-        processes: GuardianClient,
+        processes: Processes,
         key: str,
         values: Mapping[str, str],
         environment: Mapping[str, str],
@@ -255,9 +255,7 @@ class DataDirectoryLock:
         return pid if may_work_in(pid, owner, self._data) else 0
 
 
-async def run_tool(
-    processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]
-) -> ExitStatus:
+async def run_tool(processes: Processes, argv: Sequence[str], env: Mapping[str, str]) -> ExitStatus:
     """Like `GuardianClient.call`, but a cancelled tool has stopped writing when this returns."""
     running = processes.run(argv, env)
     try:

@@ -5,6 +5,7 @@ would not tell either: it waits for locks and for synchronous standbys as it doe
 small one fits into the last page of a log long after the clients' commits have ceased to.
 """
 
+import asyncio
 import errno
 import logging
 import os
@@ -14,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.agent.databases.storage.disk_probe import wait_for_disks
 from coord.agent.databases.storage.files import FREE_BYTES_MIN
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError
@@ -32,7 +34,7 @@ DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.
 
 
 class Volumes:
-    """Tests the volumes in a thread, because a slow disk must not delay heartbeats."""
+    """Tests the volumes in a thread, so that a slow disk delays nothing else."""
 
     def __init__(
         self,
@@ -45,7 +47,7 @@ class Volumes:
         self._needed = needed
         self._directories = directories
         self._now = clock.node_ms
-        self._found: list[Path] = []
+        self.found: list[Path] = []
         """One directory on each volume, from the last search that succeeded."""
         self._problem = ""
         """Why the last test found a volume unwritable; empty if it did not."""
@@ -57,6 +59,7 @@ class Volumes:
         disk."""
         self._test_at_ms = self._search_at_ms = NodeMs(0)
         """When the next test is due, and the next search for volumes."""
+        self._writing: asyncio.Task[None] | None = None
 
     @property
     def problem(self) -> str:
@@ -66,18 +69,25 @@ class Volumes:
             self._thread.start()
         return self._problem
 
+    async def until_written(self) -> None:
+        """Waits until each volume has completed a write. A primary does so before it drops a
+        standby: if its own disk has stopped the replication, it needs that one as a successor."""
+        if self._writing is None or self._writing.done():
+            self._writing = asyncio.create_task(asyncio.to_thread(wait_for_disks, self.found))
+        await asyncio.shield(self._writing)
+
     def test(self) -> str:
         """Tests the volumes now. Blocks."""
         if (started_ms := self._now()) >= self._search_at_ms:
             try:
-                self._found = _one_per_volume(self._directories())
+                self.found = _one_per_volume(self._directories())
             except (CoordError, OSError) as error:
                 log.debug("cannot list the database's directories: %s", error)
             self._search_at_ms = started_ms + SEARCH_SHARE * (self._now() - started_ms)
         needed = max(FREE_BYTES_MIN, self._needed())
-        problems = (why_unwritable(directory, needed) for directory in self._found)
+        problems = (why_unwritable(directory, needed) for directory in self.found)
         self._problem = problem = next(filter(None, problems), "")
-        self.warnings = [*filter(None, map(_space_warning, self._found))][:1]
+        self.warnings = [*filter(None, map(_space_warning, self.found))][:1]
         self._test_at_ms = self._now() + scaled(INTERVAL_MS)
         return problem
 

@@ -20,7 +20,7 @@ async def test_the_previous_status_holds_for_a_while_if_the_nodes_are_slow(tmp_p
     context.group_record.read, context.group_record.failsafe.enabled = never.wait, False
     context.events.on_standby = AsyncMock()
     monkeypatch.setattr(driver, "Context", lambda *_: context)
-    for name in ("MysqlSessions", "DataDirectoryLock", "Volumes"):
+    for name in ("MysqlSessions", "DataDirectoryLock"):
         monkeypatch.setattr(driver, name, Mock())
     standby = driver.SemisyncDriver(Mock(id="b"), control, Mock(), Mock())
     standby.resume(Mock(term=0))

@@ -16,6 +16,7 @@ from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import MYSQL
+from coord.agent.databases.storage.volumes import Volumes
 from coord.agent.drivers.base import RetryLater
 from coord.agent.settings import Identity
 from coord.errors import CoordError, Unavailable
@@ -61,6 +62,7 @@ class Context:
         self.tracker = LineageTracker(
             identity, self.group_record, clock, self.settings, Acks.ANY, self._read_peer
         )
+        self.volumes = Volumes(self.server.directories, clock)
         self.bootstrap = Bootstrap(self.settings, MYSQL, clock, set_not_serving)
         self.events = Events(control, clock)
         self.errant = ErrantTransactions(control, self.events)

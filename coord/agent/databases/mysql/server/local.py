@@ -20,7 +20,7 @@ from coord.agent.databases.mysql.server.reload import Reloader
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectory
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import RandomSource
 from coord.net.addresses import split_address
@@ -36,7 +36,7 @@ class Server:
     """What replication statements and status columns call the source."""
 
     def __init__(
-        self, settings: ServerSettings, member: str, processes: GuardianClient, rng: RandomSource
+        self, settings: ServerSettings, member: str, processes: Processes, rng: RandomSource
     ) -> None:
         self.settings = settings
         self.data = settings.data

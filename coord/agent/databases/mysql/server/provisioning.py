@@ -28,7 +28,7 @@ from coord.agent.databases.passwords import as_utf8
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectory, run_tool
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.sqldump import CLONE_MARK
 
@@ -73,7 +73,7 @@ class Provisioner(ABC):
         settings: ServerSettings,
         configuration: Configuration,
         directory: DataDirectory,
-        processes: GuardianClient,
+        processes: Processes,
     ) -> None:
         self._settings = settings
         self._configuration = configuration

@@ -17,7 +17,7 @@ from coord.agent.databases.replication.timeline import ControlFile, read_control
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import POSTGRES, DataDirectory, run_tool
 from coord.agent.databases.storage.layout import leads_elsewhere
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -43,7 +43,7 @@ RETRY_MAX_S: Final = 30
 class Cloner:
     """Methods raise Unavailable (try again, from `recover`) or StorageError (needs an operator)."""
 
-    def __init__(self, server: Server, member: str, processes: GuardianClient) -> None:
+    def __init__(self, server: Server, member: str, processes: Processes) -> None:
         self.directory = DataDirectory(server.settings, POSTGRES)
         self._server = server
         self._settings = server.settings

@@ -39,7 +39,7 @@ from coord.agent.databases.replication.timeline import RESTORED, ControlFile
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import POSTGRES, DataDirectory
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.system import SystemRandomSource
 
@@ -82,7 +82,7 @@ OMITTED: Final = frozenset(
 
 class Restorer:
     def __init__(
-        self, settings: Postgres, directory: DataDirectory, tools: Tools, processes: GuardianClient
+        self, settings: Postgres, directory: DataDirectory, tools: Tools, processes: Processes
     ) -> None:
         self._settings = settings
         self._directory = directory

@@ -19,7 +19,7 @@ from coord.agent.databases.postgres.config.configuration import LOCATIONS, USER_
 from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.databases.postgres.server.connections import SESSION_OPTIONS
 from coord.agent.databases.postgres.server.local import is_ready
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError
 
 FILES: Final = (
@@ -128,7 +128,7 @@ class TemporaryServer:
         return self._scratch.write(script.name, script.read_bytes())
 
 
-async def run_first_sql(settings: Postgres, processes: GuardianClient, data: Path) -> None:
+async def run_first_sql(settings: Postgres, processes: Processes, data: Path) -> None:
     """Runs it in a new database that is not in use yet. After a StorageError, discard that."""
     if settings.first_sql is None:
         return

@@ -9,7 +9,7 @@ from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.databases.postgres.server.connections import CONNECT_S
 from coord.agent.databases.storage.data_directory import DataDirectory, run_tool
 from coord.agent.process.exit_status import ExitStatus
-from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.guardian_client import Processes
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -34,9 +34,7 @@ class ToolResult:
 
 
 class Tools:
-    def __init__(
-        self, settings: Postgres, directory: DataDirectory, processes: GuardianClient
-    ) -> None:
+    def __init__(self, settings: Postgres, directory: DataDirectory, processes: Processes) -> None:
         self._settings = settings
         self._directory = directory
         self._processes = processes

@@ -151,6 +151,10 @@ class SyncStandbys:
         for member in members:
             self._targets.pop(member, None)
 
+    def drops_complete_standby(self, step: SetPromotable) -> bool:
+        """Whether the step takes standbys off the list, and can wait without risking a commit."""
+        return not self._bypassed and bool(set(self.promotable) - set(step.members))
+
     def tried(self, step: Step) -> None:
         if isinstance(step, SetPromotable):
             self._pending = step

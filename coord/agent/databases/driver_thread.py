@@ -1,0 +1,260 @@
+"""Runs a database's driver in a thread of its own, so that no lease waits for its disk.
+
+The driver's file calls block only its own loop. So they keep their order, and a record is durable
+before the driver's next step. The agent reads a copy of the driver's status. What must go on during
+a stall stays in the agent's loop: the hooks, and the decision whether the disk is dead.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, Self, TypeVar
+
+from coord.agent.databases.base import DatabaseDriver, ServerDriver
+from coord.agent.databases.checks.examination import Examination
+from coord.agent.databases.storage.disk_probe import DiskProbe
+from coord.agent.databases.storage.disk_watch import DiskWatch
+from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.hooks import HookDriver
+from coord.agent.failsafe import FailsafeState
+from coord.agent.supervisor.actions import RoleChange
+from coord.agent.worker_loop import Work, WorkerLoop
+from coord.client.lease.tracker import LeaseTracker
+from coord.core.replication import COMMITS_WAIT, Replication
+from coord.core.warnings import StatusWarning
+from coord.interfaces import Clock, NodeMs
+from coord.system.fatal_errors import mark_essential
+from coord.system.timeouts import scaled
+
+T = TypeVar("T")
+
+POLL_S: Final = 0.1
+OUTDATED_MS: Final = 3000
+"""An older copy of the status says nothing about the present."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Status:
+    at_ms: NodeMs
+    problem: str
+    not_serving: str
+    replication: Replication | None
+    warnings: tuple[StatusWarning, ...]
+    failover_quorum: int
+    is_replaceable: bool
+
+    @classmethod
+    def of(cls, driver: ServerDriver, now: NodeMs) -> Self:
+        return cls(
+            now,
+            driver.problem,
+            driver.not_serving,
+            driver.replication(),
+            driver.warnings(),
+            driver.failover_quorum(),
+            driver.is_replaceable(),
+        )
+
+
+class DriverThread(DatabaseDriver):
+    @classmethod
+    async def open(
+        cls, member: str, create: Callable[[], ServerDriver], hooks: HookDriver, clock: Clock
+    ) -> Self:
+        """`hooks` run after the server has changed its role. `clock` is that of the lease."""
+
+        async def begin() -> tuple[ServerDriver, _Status]:
+            driver = create()
+            return driver, _Status.of(driver, clock.node_ms())
+
+        worker = WorkerLoop("driver")
+        return cls(member, worker, *await worker.call(begin), hooks, clock)
+
+    def __init__(
+        self,
+        member: str,
+        worker: WorkerLoop,
+        driver: ServerDriver,
+        status: _Status,
+        hooks: HookDriver,
+        clock: Clock,
+    ) -> None:
+        self._worker = worker
+        self._driver = driver
+        self._hooks = hooks
+        self._clock = clock
+        self._agent_loop = asyncio.get_running_loop()
+        self._status = status
+        """The worker replaces it after each call, before each callback, and every POLL_S."""
+        self._command: tuple[str, ...] = ()
+        self._changing = asyncio.Lock()
+        """Of the worker's loop. A start or role change begins only when the last one has ended."""
+        self.leaving, self.quorum_commit = driver.leaving, driver.quorum_commit
+        driver.on_change, driver.on_restart = self._publish, self._forward_restart
+        probe = DiskProbe(lambda: driver.volumes.found, clock)
+        self._disk = DiskWatch(member, probe, driver.group_record, clock)
+        self.disk = self._disk.rule
+        self._tasks: list[asyncio.Future[None]] = []
+        self._add_task(self._disk.run)
+        self._add_task(partial(worker.call, self._keep_publishing))
+
+    async def close(self) -> None:
+        self.on_change = self.on_restart = None
+        for task in self._tasks:
+            task.cancel()
+        await self._worker.cancel_tasks()
+
+    def use_failsafe(self, failsafe: FailsafeState) -> None:
+        self._driver.group_record.failsafe = failsafe
+
+    def use_tracker(self, tracker: LeaseTracker) -> None:
+        self.lease_tracker = self._driver.lease_tracker = tracker
+
+    # ---- status ----
+
+    @property
+    def problem(self) -> str:  # type: ignore[override]
+        return self._disk.problem or self._status.problem
+
+    def replication(self) -> Replication | None:
+        status, age_ms = self._status.replication, self._outdated_ms()
+        if status is None or status.lag_ms is None or not age_ms:
+            return status
+        return replace(status, lag=None, lag_ms=status.lag_ms + age_ms)
+
+    def warnings(self) -> tuple[StatusWarning, ...]:
+        return (*filter(None, [self._disk.warning]), *self._status.warnings)
+
+    def failover_quorum(self) -> int:
+        return self._status.failover_quorum
+
+    def is_replaceable(self) -> bool:
+        return self._status.is_replaceable and not self._outdated_ms()
+
+    async def check(self) -> str:
+        return await self._call(self._driver.check)
+
+    async def examine(self) -> Examination:
+        return await self._call(self._driver.examine)
+
+    async def progress(self) -> int | None:
+        return await self._call(self._driver.progress)
+
+    async def startup_progress(self) -> object:
+        if self._disk.rule.stalled:  # The start timeout must not restart the server.
+            return self._clock.node_ms()
+        return await self._call(self._driver.startup_progress)
+
+    def start_faults(self) -> Iterable[Finding]:
+        return self._driver.start_faults()
+
+    def _outdated_ms(self) -> int:
+        age_ms = self._clock.node_ms() - self._status.at_ms
+        return age_ms if age_ms >= scaled(OUTDATED_MS) else 0
+
+    def _update_serving(self) -> None:
+        """Callers keep finding a primary whose commits began to wait with a stall of its disk."""
+        reason = self._status.not_serving
+        explained = reason.startswith(COMMITS_WAIT) and self._disk.rule.explains_failures
+        if self.not_serving or not explained:
+            self.set_not_serving(reason)
+
+    # ---- starts and roles ----
+
+    async def prepare(self, context: RoleContext) -> None:
+        async def prepare() -> tuple[str, ...]:
+            await self._driver.prepare(context)
+            return self._driver.command(context)
+
+        self.must_kill = False
+        try:
+            self._command = await self._change(prepare)
+        except asyncio.CancelledError:
+            await self._change(partial(asyncio.sleep, 0))  # Its tools may still be writing.
+            raise
+
+    def resume(self, context: RoleContext) -> None:
+        async def resume() -> None:
+            self._driver.resume(context)
+
+        async def finish() -> None:
+            await asyncio.wrap_future(started)
+
+        started = self._worker.start(resume)  # At once, to precede every later call.
+        self._add_task(finish)
+
+    def command(self, context: RoleContext) -> tuple[str, ...]:
+        return self._command
+
+    def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
+        return self._hooks.cleanup_command(context)
+
+    async def change_role(self, change: RoleChange, context: RoleContext) -> None:
+        work = partial(self._change, partial(self._driver.change_role, change, context))
+        if change != RoleChange.DEMOTE:
+            await work()
+        elif not await self._while_possible(work):
+            self.must_kill = True
+        if change in self._hooks.role_changes:
+            await self._hooks.change_role(change, context)
+
+    async def prepare_move(self) -> None:
+        await self._while_possible(partial(self._call, self._driver.prepare_move))
+
+    async def close_sessions(self) -> None:
+        await self._while_possible(partial(self._call, self._driver.close_sessions))
+
+    async def _while_possible(self, work: Work[None]) -> bool:
+        """For the steps of an orderly stop. Returns False if the step was given up, because the
+        disk is dead or the lease has ended."""
+        task = asyncio.create_task(work())
+        try:
+            while not self._disk.rule.dead:
+                await asyncio.wait([task], timeout=POLL_S)
+                if task.done():
+                    task.result()
+                    return True
+                lease = self.lease_tracker
+                if lease and self._clock.member_ms() >= lease.authority.until_ms:
+                    break
+            return False
+        finally:
+            task.cancel()
+
+    async def _change(self, work: Work[T]) -> T:
+        async def in_turn() -> T:
+            async with self._changing:
+                return await work()
+
+        return await self._call(in_turn)
+
+    async def _call(self, work: Work[T]) -> T:
+        async def run() -> T:
+            try:
+                return await work()
+            finally:
+                self._publish()
+
+        return await self._worker.call(run)
+
+    def _add_task(self, work: Work[None]) -> None:
+        self._tasks.append(task := asyncio.create_task(work()))
+        mark_essential(task)
+
+    # ---- in the worker ----
+
+    def _publish(self) -> None:
+        before, self._status = self._status, _Status.of(self._driver, self._clock.node_ms())
+        if not before.not_serving == self._status.not_serving == self.not_serving:
+            self._agent_loop.call_soon_threadsafe(self._update_serving)
+
+    async def _keep_publishing(self) -> None:
+        while True:
+            await asyncio.sleep(scaled(POLL_S))
+            self._publish()
+
+    def _forward_restart(self, reason: str) -> None:
+        self._publish()
+        self._agent_loop.call_soon_threadsafe(self.request_restart, reason)

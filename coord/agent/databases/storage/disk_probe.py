@@ -1,0 +1,91 @@
+"""Measures for how long a database's disks have completed no write.
+
+A sync can take very long on a busy disk, so any write that its block device completes counts. A
+test write is needed only if there is none: the database is idle, the disk has stopped, or the file
+system has no such device.
+"""
+
+import os
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from coord.interfaces import Clock, NodeMs
+
+INTERVAL_S: Final = 0.5
+
+
+@dataclass(slots=True)
+class _Test:
+    directory: Path
+    since_ms: NodeMs
+    """When it began, or its device was last seen to complete a write."""
+    device: int = 0
+    writes: int | None = None
+    """The device's count at that time."""
+
+
+class DiskProbe:
+    """Tests one directory after the other, in a thread of its own."""
+
+    def __init__(self, directories: Callable[[], Iterable[Path]], clock: Clock) -> None:
+        self._directories = directories
+        self._now = clock.node_ms
+        self._test: _Test | None = None
+        """The one in progress."""
+        self._closed = threading.Event()
+        threading.Thread(target=self._run, name="disk-probe", daemon=True).start()
+
+    def silence(self) -> tuple[int, Path | None]:
+        """For how many ms a disk has completed nothing, and its directory. Uses no disk."""
+        if (test := self._test) is None:
+            return 0, None
+        if (writes := _completed_writes(test.device)) != test.writes:
+            test.writes, test.since_ms = writes, self._now()
+        return self._now() - test.since_ms, test.directory
+
+    def close(self) -> None:
+        self._closed.set()
+
+    def _run(self) -> None:
+        counts: dict[Path, int | None] = {}
+        while not self._closed.wait(INTERVAL_S):
+            before, counts = counts, {}
+            for directory in self._directories():
+                self._test = _Test(directory, self._now())
+                with suppress(OSError):
+                    device = directory.stat().st_dev
+                    writes = counts[directory] = _completed_writes(device)
+                    if writes == before.get(directory):
+                        self._test = _Test(directory, self._now(), device, writes)
+                        wait_for_disks([directory])
+            self._test = None
+
+
+def wait_for_disks(directories: Iterable[Path]) -> None:
+    """Blocks until each disk has answered a write, even with an error. Leaves no file."""
+    for directory in directories:
+        with suppress(OSError):
+            try:
+                file, is_directory = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600), False
+            except OSError:  # NFS has no files without a name.
+                file, is_directory = os.open(directory, os.O_RDONLY), True
+            try:
+                if is_directory:
+                    os.utime(file)
+                else:
+                    os.write(file, b"\0")
+                os.fsync(file)
+            finally:
+                os.close(file)
+
+
+def _completed_writes(device: int) -> int | None:
+    """Reads do not count, because they go on in a frozen file system."""
+    with suppress(OSError, ValueError, IndexError):
+        counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_bytes()
+        return int(counters.split()[4])
+    return None

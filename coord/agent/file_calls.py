@@ -1,0 +1,40 @@
+"""Runs the file calls of the agent's loop in threads.
+
+They have a pool of their own, because a stalled disk can occupy all of it, and a lease in failsafe
+mode needs the loop's default pool to resolve names.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, Generic, TypeVar, TypeVarTuple
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+THREADS_MAX: Final = 16
+REREAD_S: Final = 0.1
+
+_pool = ThreadPoolExecutor(THREADS_MAX, "files")
+"""It must not be used before the spare agent is forked."""
+
+
+async def in_file_thread(call: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Raises RuntimeError if no thread can be started."""
+    return await asyncio.get_running_loop().run_in_executor(_pool, call, *arguments)
+
+
+class RepeatedRead(Generic[T]):
+    """Reads a file anew for each use, but goes on with the last result while that takes long."""
+
+    def __init__(self, read: Callable[[], T]) -> None:
+        self._read = read
+        self._reading: asyncio.Task[T] | None = None
+        self._last: asyncio.Task[T] | None = None
+
+    async def get(self) -> T:
+        if self._reading is None or self._reading.done():
+            self._last = self._reading
+            self._reading = asyncio.create_task(in_file_thread(self._read))
+        await asyncio.wait([self._reading], timeout=REREAD_S if self._last else None)
+        return (self._last if self._last and not self._reading.done() else self._reading).result()

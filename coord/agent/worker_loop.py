@@ -1,0 +1,74 @@
+"""An event loop in another thread, for code that may wait for a disk.
+
+The agent's own loop keeps the leases, and must never wait for one.
+"""
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+Work = Callable[[], Coroutine[Any, Any, T]]
+
+QUEUED_MAX: Final = 32
+"""Calls that the worker has not begun, including cancelled ones. Further callers wait."""
+POLL_S: Final = 0.1
+CLOSE_S: Final = 1.0
+
+_agent_loop: ContextVar[asyncio.AbstractEventLoop] = ContextVar("agent_loop")
+"""Set in each call of a worker, and so in all tasks that it starts."""
+
+
+class WorkerLoop:
+    """Has its own pool for `asyncio.to_thread`. Create and use it in the agent's loop."""
+
+    def __init__(self, name: str) -> None:
+        agent, self._loop = asyncio.get_running_loop(), asyncio.new_event_loop()
+        self._loop.set_exception_handler(agent.get_exception_handler())
+        self._loop.set_task_factory(agent.get_task_factory())
+        self._sent = self._begun = 0
+        """Counts of calls. Each is changed by only one thread."""
+        threading.Thread(target=self._loop.run_forever, name=name, daemon=True).start()
+
+    async def call(self, work: Work[T]) -> T:
+        """Runs `work` in the worker. A cancellation is passed on, but not waited for."""
+        while self._sent - self._begun >= QUEUED_MAX:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+        return await asyncio.wrap_future(self.start(work))
+
+    def start(self, work: Work[T]) -> Future[T]:
+        """Calls begin in the order in which they are started."""
+        agent = asyncio.get_running_loop()
+
+        async def run() -> T:
+            _agent_loop.set(agent)
+            return await work()
+
+        self._sent += 1
+        self._loop.call_soon_threadsafe(self._count_begun)
+        return asyncio.run_coroutine_threadsafe(run(), self._loop)
+
+    async def cancel_tasks(self) -> None:
+        """Does not wait long for them."""
+        await asyncio.wait([asyncio.wrap_future(self.start(_cancel_others))], timeout=CLOSE_S)
+
+    def _count_begun(self) -> None:
+        self._begun += 1
+
+
+async def on_agent_loop(work: Work[T]) -> T:
+    """Runs `work` in the agent's loop, to which the connections to the nodes belong."""
+    here = asyncio.get_running_loop()
+    if (agent := _agent_loop.get(here)) is here:
+        return await work()
+    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work(), agent))
+
+
+async def _cancel_others() -> None:
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
