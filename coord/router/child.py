@@ -15,6 +15,7 @@ from typing import Final, Self
 
 from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import ConfigError
+from coord.router.file_thread import in_file_thread
 
 SYSTEM_PATH: Final = ("/usr/local/sbin", "/usr/sbin")
 """Where distributions put the proxies. An ordinary user's PATH lacks these."""
@@ -45,11 +46,15 @@ class Child:
     """A process that the kernel kills when the router ends, so that no proxy runs unsteered."""
 
     def __init__(
-        self, process: asyncio.subprocess.Process, program: str, on_line: Callable[[str], None]
+        self,
+        process: asyncio.subprocess.Process,
+        program: str,
+        inode: int | None,
+        on_line: Callable[[str], None],
     ) -> None:
         self._process = process
         self._program = program
-        self._started_from = _inode(program)
+        self._started_from = self._installed = inode
         self._lines: deque[str] = deque(maxlen=LINES_KEPT)
         self._ended = asyncio.create_task(self._read_output(on_line))
 
@@ -67,7 +72,9 @@ class Child:
         dropped while the router is too slow to read it. A program that changes its user is no
         longer killed with the router, so root passes `account` instead. Raises OSError."""
         router, prctl = os.getpid(), ctypes.CDLL(None).prctl
-        groups = os.getgrouplist(account.pw_name, account.pw_gid) if account else []
+        inode, groups = await in_file_thread(_inode, command[0]), []
+        if account:
+            groups = await in_file_thread(os.getgrouplist, account.pw_name, account.pw_gid)
 
         def prepare() -> None:
             _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -93,7 +100,7 @@ class Child:
             process_group=0,  # Ctrl-C reaches only the router, which stops the proxy in order.
             preexec_fn=prepare,
         )
-        return cls(process, command[0], on_line)
+        return cls(process, command[0], inode, on_line)
 
     @property
     def pid(self) -> int:
@@ -103,8 +110,12 @@ class Child:
     def running(self) -> bool:
         return self._process.returncode is None
 
+    async def check_program(self) -> None:
+        """Updates `warnings`."""
+        self._installed = await in_file_thread(_inode, self._program)
+
     def warnings(self) -> list[StatusWarning]:
-        if _inode(self._program) == self._started_from:
+        if self._installed == self._started_from:
             return []
         summary = f"{self._program} was replaced, but the old version still runs"
         return [RouterCode.PROXY_REPLACED(summary, "; restart the routers, one at a time")]

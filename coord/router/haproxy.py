@@ -18,6 +18,7 @@ from coord.net.addresses import join_address, split_address
 from coord.router import cancel
 from coord.router.certificates import read_certificates
 from coord.router.child import Child, find_program
+from coord.router.file_thread import in_file_thread
 from coord.router.haproxy_admin import Admin, Request, Statistics
 from coord.router.haproxy_config import (
     ADDRESS_HASHES,
@@ -76,7 +77,9 @@ class HAProxy:
 
     def __init__(self, settings: RouterSettings, listeners: Sequence[socket.socket]) -> None:
         """`listeners` outlive this process, so callers wait while it is replaced."""
-        self._settings = settings
+        self._settings = self._prepared = settings
+        self._outdated = False
+        """`prepare` has found that the process must be replaced."""
         self._listeners = [listener.fileno() for listener in listeners]
         self._child: Child | None = None
         self._files = ExitStack()
@@ -92,39 +95,35 @@ class HAProxy:
         self._replaced: dict[Child, asyncio.Task[None]] = {}
         """Former processes that still finish their requests, and the tasks that wait for them."""
         self._certificates: dict[str, bytes] = {}
+        """The contents of the copies. Only the file thread changes them."""
+        self._loaded_certificates = self._certificates
         self._certificate_problem = ""
         self._failures: dict[Server, _Failures] = {}
 
     async def start(self) -> None:
         settings, state = self._settings, self._settings.state
-        descriptor = os.open(state, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = await in_file_thread(os.open, state, os.O_RDONLY | os.O_DIRECTORY)
         self._files.callback(os.close, descriptor)
         # The directory's own path may exceed the length limit of a socket's address.
         directory = f"/proc/self/fd/{descriptor}"
-        for name in (ADMIN_SOCKET, OCCUPY_SOCKET, FULL_SOCKET, CANCEL_SOCKET):
-            (state / name).unlink(missing_ok=True)
-        self._copy_certificates()
         refusing = self._files.enter_context(socket.socket())
         refusing.bind(("127.0.0.1", 0))
         config = render_config(settings, self._listeners, join_address(*refusing.getsockname()))
-        for name, text in {
-            CONFIG_FILE: config,
-            NAMES_FILE: "",
-            AFFINITY_FILE: "",
-            **SCRIPTS,
-        }.items():
-            (state / name).write_text(text)
+        await in_file_thread(self._write_files, config)
+        self._loaded_certificates = self._certificates
         full = self._files.enter_context(socket.socket(socket.AF_UNIX))
-        full.bind(f"{directory}/{FULL_SOCKET}")
+        await in_file_thread(full.bind, f"{directory}/{FULL_SOCKET}")
         full.listen()
         full.setblocking(False)
         if settings.protocol == "postgres" and settings.spreads:
             copy = partial(cancel.copy_request, self._connected)
-            cancels = await asyncio.start_unix_server(copy, f"{directory}/{CANCEL_SOCKET}")
+            bound = self._files.enter_context(socket.socket(socket.AF_UNIX))
+            await in_file_thread(bound.bind, f"{directory}/{CANCEL_SOCKET}")
+            cancels = await asyncio.start_unix_server(copy, sock=bound)
             self._files.callback(cancels.close)
         self._admin = Admin(f"{directory}/{ADMIN_SOCKET}")
         self._names, self._enabled, self._failures = {}, {FIRST}, {}
-        command = (find_program("haproxy"), "-db", "-f", CONFIG_FILE)
+        command = (await in_file_thread(find_program, "haproxy"), "-db", "-f", CONFIG_FILE)
         self._child = await Child.start(command, state, files=self._listeners)
         self._admin.starting = True
         try:
@@ -211,13 +210,28 @@ class HAProxy:
             for request in missed.intersection(await self._requests(address)):
                 await self._admin.ask(f"shutdown session {request.pointer}")
 
-    async def reload(self, settings: RouterSettings) -> None:
-        old, self._settings = self._settings, settings
-        if (
-            self._copy_certificates()
+    async def check_program(self) -> None:
+        assert self._child is not None
+        await self._child.check_program()
+
+    async def prepare(self, settings: RouterSettings) -> None:
+        await self.check_program()
+        await in_file_thread(self._copy_certificates, settings)
+        old, self._prepared = self._settings, settings
+        self._outdated = (
+            self._certificates != self._loaded_certificates
             or (old != settings and render_config(old, (), "") != render_config(settings, (), ""))
             or len(self._names) > len(self._sending) + FORMER_SERVERS_MAX
-        ):
+        )
+        if self._outdated:
+            # New callers wait during a replacement, so it begins only when the disk takes writes.
+            with suppress(OSError):
+                await in_file_thread(write_atomically, settings.state / NAMES_FILE, b"")
+
+    async def reload(self) -> None:
+        self._settings = self._prepared
+        if self._outdated:
+            self._outdated = False
             await self._replace()
 
     async def check(self) -> None:
@@ -258,17 +272,25 @@ class HAProxy:
         await asyncio.gather(*(child.stop(signal.SIGUSR1, STOP_TIMEOUT_S) for child in children))
         await asyncio.gather(*self._replaced.values())
 
-    def _copy_certificates(self) -> bool:
-        """Returns whether any has changed. Unusable files leave the last copies in force."""
+    def _write_files(self, config: str) -> None:
+        state = self._settings.state
+        for name in (ADMIN_SOCKET, OCCUPY_SOCKET, FULL_SOCKET, CANCEL_SOCKET):
+            (state / name).unlink(missing_ok=True)
+        self._copy_certificates(self._settings)
+        files = {CONFIG_FILE: config, NAMES_FILE: "", AFFINITY_FILE: "", **SCRIPTS}
+        for name, text in files.items():
+            (state / name).write_text(text)
+
+    def _copy_certificates(self, settings: RouterSettings) -> None:
+        """Unusable files leave the last copies in force."""
         try:
-            files = read_certificates(self._settings)
+            files = read_certificates(settings)
             for name, content in files.items() - self._certificates.items():
-                write_atomically(self._settings.state / name, content)
+                write_atomically(settings.state / name, content)
         except (ConfigError, OSError) as error:
             self._certificate_problem = f"keeps its previous certificates: {error}"
-            return False
-        before, self._certificates, self._certificate_problem = self._certificates, files, ""
-        return files != before
+        else:
+            self._certificates, self._certificate_problem = files, ""
 
     async def _replace(self) -> None:
         """HAProxy cannot change its settings, so a new process takes over the listeners."""

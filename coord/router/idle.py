@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import subprocess
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
@@ -36,15 +37,12 @@ async def unanswered(pids: Collection[int], address: str, among: set[str] | None
 
 
 async def _connections(pids: Collection[int], address: str) -> list[_Connection]:
-    try:
-        process = await asyncio.create_subprocess_exec(
-            *("ss", "-HOinpt", "state", "established", "dst", address),
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.DEVNULL,
-        )
+    command = ("ss", "-HOinpt", "state", "established", "dst", address)
+    try:  # asyncio's own subprocesses block the loop until the program has been read from disk.
+        result = await asyncio.to_thread(subprocess.run, command, capture_output=True)
     except OSError:
         return []
-    lines = (await process.communicate())[0].decode(errors="replace").splitlines()
+    lines = result.stdout.decode(errors="replace").splitlines()
     return [_parse(line) for line in lines if any(f",pid={pid}," in line for pid in pids)]
 
 

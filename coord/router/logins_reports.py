@@ -30,6 +30,7 @@ class Reports:
         self._group = settings.group
         self._file = settings.state / FILE
         self._task: asyncio.Task[None] | None = None
+        self._saving: asyncio.Task[None] | None = None
         self._missing_since: dict[str, float] = {}
         self._answered = -inf
         self.denied = False
@@ -86,6 +87,14 @@ class Reports:
         rules |= {id: one for id, one in reporting.items() if one.known}
         if rules != self.rules:
             self.rules = rules
+            if self._saving is None or self._saving.done():
+                self._saving = asyncio.create_task(self._save())
+
+    async def _save(self) -> None:
+        """No admission waits for this."""
+        rules = None
+        while rules is not self.rules:
+            rules = self.rules
             text = json.dumps({id: MessageToDict(one) for id, one in rules.items()})
             try:
                 await asyncio.to_thread(write_atomically, self._file, text.encode(), mode=0o600)

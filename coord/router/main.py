@@ -14,8 +14,10 @@ from typing import Final
 
 from coord.client.transport.directory import NodeDirectory
 from coord.errors import CoordError
+from coord.router.file_thread import in_file_thread
 from coord.router.launch import Launch
 from coord.router.nodes import Nodes
+from coord.router.router import first_of
 from coord.router.run import Reloads, run_router
 from coord.system.logqueue import stderr
 
@@ -26,25 +28,27 @@ FIXED: Final = ("group", "protocol", "pooled", "to")
 
 
 async def _run(state: Path) -> None:
-    stop, reloads = asyncio.Event(), Reloads()
-    launch = Launch.read(state)
+    stop, reload_due, reloads = asyncio.Event(), asyncio.Event(), Reloads()
+    first = Launch.read(state)
 
-    def reload() -> None:
-        nonlocal launch
-        try:
-            old, launch = launch, Launch.read(state)
-            before, now = old.settings, launch.settings
-            if any(getattr(before, key) != getattr(now, key) for key in FIXED):
-                stop.set()
-            elif launch != old or now.pgbouncer_config:
-                reloads.put_nowait((now, _connect(launch)))
-        except (OSError, ValueError, CoordError) as error:
-            log.error("keeping the previous settings: %s", error)
+    async def reload_when_due(launch: Launch) -> None:
+        while await reload_due.wait():
+            reload_due.clear()
+            try:
+                old, launch = launch, await in_file_thread(Launch.read, state)
+                before, now = old.settings, launch.settings
+                if any(getattr(before, key) != getattr(now, key) for key in FIXED):
+                    stop.set()
+                elif launch != old or now.pgbouncer_config:
+                    reloads.put_nowait((now, _connect(launch)))
+            except Exception as error:  # No content of the file may end the router.
+                log.error("keeping the previous settings: %s", error)
 
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, stop.set)
-    loop.add_signal_handler(signal.SIGHUP, reload)
-    await run_router(launch.settings, _connect(launch), stop, reloads)
+    loop.add_signal_handler(signal.SIGHUP, reload_due.set)
+    routing = run_router(first.settings, _connect(first), stop, reloads)
+    await first_of(routing, reload_when_due(first))
 
 
 def _connect(launch: Launch) -> Nodes:

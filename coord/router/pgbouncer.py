@@ -28,6 +28,7 @@ from coord.core.warnings import Code, RouterCode, StatusWarning
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.net.addresses import join_address
 from coord.router.child import Child, find_program
+from coord.router.file_thread import in_file_thread
 from coord.router.haproxy import HAProxy
 from coord.router.pgbouncer_config import (
     LOGIN_HOLD_MS,
@@ -72,8 +73,9 @@ class PgBouncer:
     """See `proxy.Proxy`. Methods raise OSError or CoordError if PgBouncer or HAProxy fails."""
 
     def __init__(self, settings: RouterSettings, configuration: Configuration) -> None:
+        """Reads files."""
         self._settings = settings
-        self._configuration = configuration
+        self._configuration = self._prepared = configuration
         self._users = UsersFile(configuration.auth_file, settings.state)
         self._secrets = Secrets()
         self._problems: dict[Code, str] = {}
@@ -107,12 +109,10 @@ class PgBouncer:
             log.warning("ignoring %s: the router clears sessions with these", ", ".join(names))
         self._version = await _find_version(self._settings.state)
         await self._haproxy.start()
-        shutil.rmtree(self._directory, ignore_errors=True)
-        self._directory.mkdir(mode=0o700)
-        self._write_files()
-        if account := self._configuration.account:
-            os.chown(self._directory, account.pw_uid, account.pw_gid)
-        command = (find_program("pgbouncer"), MAIN_FILE)
+        await in_file_thread(self._create_directory)
+        self._secrets.use(self._users.users)
+        account = self._configuration.account
+        command = (await in_file_thread(find_program, "pgbouncer"), MAIN_FILE)
         self._child = child = await Child.start(
             command, self._directory, account=account, on_line=self._on_line
         )
@@ -133,23 +133,27 @@ class PgBouncer:
         self._address, self._holding = address, False
         self._run("logins", self._watch_logins(address))
 
-    async def reload(self, settings: RouterSettings) -> None:
-        """`_follow_files` passes the result on."""
+    async def prepare(self, settings: RouterSettings) -> None:
+        assert self._child is not None
+        await self._child.check_program()
+        await self._haproxy.check_program()
         if settings is self._settings:
             return
         self._settings = settings
         try:
-            configuration = Configuration(settings)
+            self._prepared = await in_file_thread(Configuration, settings)
         except ConfigError as error:
             self._problems[RouterCode.POOL_SETTINGS_UNUSABLE] = (
                 f"PgBouncer keeps its settings: {error}"
             )
             return
         self._problems.pop(RouterCode.POOL_SETTINGS_UNUSABLE, None)
-        if configuration.account != self._configuration.account:
+
+    async def reload(self) -> None:
+        """`_follow_files` passes the result on."""
+        if self._prepared.account != self._configuration.account:
             raise CoordError("PgBouncer is to run under another account")
-        self._users.path = configuration.auth_file
-        self._configuration = configuration
+        self._configuration = self._prepared
 
     async def reject(self) -> None:
         raise CoordError("only a router of sessions rejects callers")
@@ -213,8 +217,7 @@ class PgBouncer:
         finally:
             self._console.close()
             self._listener.close()
-            shutil.rmtree(self._directory, ignore_errors=True)  # It has copies of secrets.
-            await self._haproxy.stop()
+            await asyncio.gather(in_file_thread(self._remove_directory), self._haproxy.stop())
 
     async def _hold(self) -> None:
         self._holding = True
@@ -264,6 +267,17 @@ class PgBouncer:
     async def _restore(self, name: str) -> None:
         await self._console.run(f"SET {name} = '{self._configuration.value(name)}'")
 
+    def _create_directory(self) -> None:
+        self._remove_directory()
+        self._directory.mkdir(mode=0o700)
+        self._write_files()
+        if account := self._configuration.account:
+            os.chown(self._directory, account.pw_uid, account.pw_gid)
+
+    def _remove_directory(self) -> None:
+        """It has copies of secrets."""
+        shutil.rmtree(self._directory, ignore_errors=True)
+
     def _write_files(self) -> bool:
         """Returns whether any has changed."""
         server = join_address(*self._listener.getsockname())
@@ -272,7 +286,6 @@ class PgBouncer:
         owner = (account.pw_uid, account.pw_gid) if account else None
         for name, content in files.items() - self._files.items():
             write_atomically(self._directory / name, content, owner=owner)
-        self._secrets.use(self._users.users)
         before, self._files = self._files, files
         return files != before
 
@@ -281,9 +294,11 @@ class PgBouncer:
         changed = False
         while True:
             await asyncio.sleep(1)
-            self._users.poll()
+            self._users.path = self._configuration.auth_file
+            await in_file_thread(self._users.poll)
             try:
-                changed |= self._write_files()
+                changed |= await in_file_thread(self._write_files)
+                self._secrets.use(self._users.users)
                 self._problems.pop(RouterCode.POOL_FILES_UNUSABLE, None)
             except (CoordError, OSError) as error:
                 self._problems[RouterCode.POOL_FILES_UNUSABLE] = (
@@ -302,6 +317,10 @@ class PgBouncer:
             pools = await self._console.run("SHOW POOLS")
             if not self._holding:
                 tls = self._configuration.server_tls(self._directory)
+                # libpq reads these files in the event loop, so they must be in the kernel's cache.
+                for key in tls.keys() - {"sslmode"}:
+                    with suppress(OSError):
+                        await in_file_thread(Path(tls[key]).read_bytes)
                 await self._secrets.check(self._address, tls, pools)
 
     async def _is_logging_in(self) -> bool:
@@ -382,7 +401,7 @@ class PgBouncer:
 
 async def _find_version(directory: Path) -> tuple[int, ...]:
     lines: list[str] = []
-    command = (find_program("pgbouncer"), "--version")
+    command = (await in_file_thread(find_program, "pgbouncer"), "--version")
     child = await Child.start(command, directory, on_line=lines.append)
     ending = await asyncio.wait_for(child.wait(), START_TIMEOUT_S)
     if not (match := re.search(r"PgBouncer (\d+)\.(\d+)", "\n".join(lines))):

@@ -12,6 +12,7 @@ from psycopg.rows import dict_row
 
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
+from coord.router.file_thread import in_file_thread
 from coord.router.pgbouncer_config import ADMIN, CONSOLE
 from coord.system.timeouts import scaled
 
@@ -47,6 +48,8 @@ class Console:
 
     def __init__(self, directory: Path, port: int) -> None:
         self._directory = directory
+        self._descriptor: int | None = None
+        """Of the directory, whose own path may be too long for a socket address."""
         self._port = port
         self._connection: psycopg.AsyncConnection[Row] | None = None
         self._lock = asyncio.Lock()
@@ -54,11 +57,16 @@ class Console:
 
     async def open(self) -> None:
         """The connection must stay open: a suspended PgBouncer accepts no new one."""
+        if self._descriptor is None:
+            self._descriptor = await in_file_thread(os.open, self._directory, os.O_PATH)
         self._connection = await self._in_turn(self._connect)
 
     def close(self) -> None:
         if self._connection and not self._lock.locked():
             self._connection.pgconn.finish()
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+            self._descriptor = None
 
     async def run(self, command: str) -> list[Row]:
         return await self._in_turn(lambda: self._execute(command))
@@ -105,22 +113,18 @@ class Console:
             self.suspended = False
 
     async def _connect(self) -> psycopg.AsyncConnection[Row]:
-        # The directory's own path may be too long for a socket address.
-        directory = os.open(self._directory, os.O_PATH)
-        try:
-            return await psycopg.AsyncConnection.connect(
-                host=f"/proc/self/fd/{directory}",
-                port=self._port,
-                user=ADMIN,
-                dbname=CONSOLE,
-                connect_timeout=TIMEOUT_S,
-                # These override PGHOSTADDR, PGOPTIONS and PGTARGETSESSIONATTRS.
-                hostaddr="",
-                options="",
-                target_session_attrs="any",
-                autocommit=True,
-                prepare_threshold=None,
-                row_factory=dict_row,
-            )
-        finally:
-            os.close(directory)
+        return await psycopg.AsyncConnection.connect(
+            host=f"/proc/self/fd/{self._descriptor}",
+            port=self._port,
+            user=ADMIN,
+            password="unused",  # Without one, libpq reads ~/.pgpass.
+            dbname=CONSOLE,
+            connect_timeout=TIMEOUT_S,
+            # These override PGHOSTADDR, PGOPTIONS and PGTARGETSESSIONATTRS.
+            hostaddr="",
+            options="",
+            target_session_attrs="any",
+            autocommit=True,
+            prepare_threshold=None,
+            row_factory=dict_row,
+        )

@@ -23,7 +23,8 @@ class Server:
 
 class Proxy(Protocol):
     """One proxy process. It starts out holding requests. Only one method runs at a time, except
-    for `finish`, `drain` and `wait`. Those run beside the others, and may be cancelled."""
+    for `finish`, `drain`, `prepare` and `wait`. Those run beside the others, and may be cancelled.
+    Only `start`, `prepare`, `reload` and `stop` may wait for a disk."""
 
     async def start(self) -> None:
         """Returns when the proxy accepts callers."""
@@ -46,9 +47,13 @@ class Proxy(Protocol):
     async def disconnect(self, address: str) -> None:
         """Ends the requests in flight at a server that gets no new ones. None is sent again."""
 
-    async def reload(self, settings: RouterSettings) -> None:
-        """Applies other limits and files without refusing a caller. Called every second unless it
-        holds or drains, with the same object until the settings were read again."""
+    async def prepare(self, settings: RouterSettings) -> None:
+        """Reads and writes the files for `reload`. Called every second, with the same object until
+        the settings were read again."""
+
+    async def reload(self) -> None:
+        """Applies other limits and files without refusing a caller. Called after each `prepare`,
+        unless it holds or drains."""
 
     async def check(self) -> None:
         """Raises an error unless the proxy does what it was last told. Called every second."""

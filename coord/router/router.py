@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
@@ -71,6 +72,8 @@ class Router:
         """Of the last report. The message would differ between attempts with the same cause."""
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
+        self._saver = ThreadPoolExecutor(1, "save")
+        """Keeps the writes in order, also when a reload has ended the wait for one."""
         self._logins = Logins(settings) if settings.sessions else None
         self._routes = Routes(settings, self._admit, self._report_now.set)
         self.sending = self._routes.sending
@@ -113,8 +116,9 @@ class Router:
 
     async def steer(self, proxy: Proxy) -> None:
         """Ends only by raising what the proxy raises."""
-        async with self._routes.using(proxy):
-            await first_of(self._pass_targets_on(), self._routes.watch())
+        routes = self._routes
+        async with routes.using(proxy):
+            await first_of(self._pass_targets_on(), routes.watch(), routes.reload_regularly(proxy))
 
     async def _pass_targets_on(self) -> NoReturn:
         while True:
@@ -269,7 +273,12 @@ class Router:
             self._save_now.clear()
             nodes = self._nodes.directory.snapshot()
             try:
-                await asyncio.to_thread(views.save, settings, self._view, self._listed, nodes)
+                await asyncio.wrap_future(
+                    self._saver.submit(views.save, settings, self._view, self._listed, nodes)
+                )
+            except asyncio.CancelledError:  # By a reload, perhaps before the write has begun.
+                self._save_now.set()
+                raise
             except OSError as error:
                 self._log("save", f"cannot save the last primary: {error}", logging.WARNING)
                 await asyncio.sleep(scaled(RETRY_S))

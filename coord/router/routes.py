@@ -75,7 +75,7 @@ class Routes:
 
     @asynccontextmanager
     async def using(self, proxy: Proxy) -> AsyncIterator[None]:
-        """Steers a proxy that has just started. `update` and `watch` run within the block."""
+        """Steers a proxy that has just started. The methods below run within the block."""
         self._proxy, self._routes, self._applied = proxy, {}, (set(), False)
         self._failure = None
         self._failed.clear()
@@ -121,12 +121,20 @@ class Routes:
                     failed_before = True
                     continue
                 failed_before = False
-                draining = any(one.action == DRAIN and one.in_use for one in self._routes.values())
-                if self.sending.is_set() and not draining:
-                    await proxy.reload(self.settings)
             before, warnings = warnings, proxy.warnings()
             for warning in set(warnings).difference(before):
                 log.warning("%s", warning)
+
+    async def reload_regularly(self, proxy: Proxy) -> NoReturn:
+        """Passes changed settings and files on. No order waits while the disk is stalled."""
+        while True:
+            await asyncio.sleep(scaled(CHECK_S))
+            await proxy.prepare(self.settings)
+            # The proxy limits the time of its own start, which needs the disk.
+            async with self._ordering:
+                draining = any(one.action == DRAIN and one.in_use for one in self._routes.values())
+                if self.sending.is_set() and not draining:
+                    await proxy.reload()
 
     async def _run(self, proxy: Proxy, target: Target, route: _Route) -> None:
         try:

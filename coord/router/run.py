@@ -14,6 +14,7 @@ from coord.net.addresses import join_address
 from coord.net.sockets import ALL_INTERFACES, bind_all, resolve
 from coord.router.certificates import read_certificates
 from coord.router.child import find_program
+from coord.router.file_thread import in_file_thread
 from coord.router.haproxy import HAProxy
 from coord.router.nodes import Nodes
 from coord.router.pgbouncer_config import Configuration
@@ -71,7 +72,7 @@ class _Proxies:
 
     async def start(self, settings: RouterSettings) -> None:
         """Raises CoordError."""
-        self._proxy = self._create(settings)
+        self._proxy = await in_file_thread(self._create, settings)
         try:
             await self._proxy.start()
         except OSError as error:

@@ -19,8 +19,10 @@ async def test_a_replaced_program_is_reported(tmp_path):
     program = shutil.copy(shutil.which("sleep"), tmp_path)
     child = await Child.start((program, "600"), tmp_path)
     try:
+        await child.check_program()
         assert not child.warnings()
         shutil.move(shutil.copy2(program, tmp_path / "new"), program)
+        await child.check_program()
         assert [one.code for one in child.warnings()] == ["proxy_replaced"]
     finally:
         await child.stop(signal.SIGKILL, 10)

@@ -174,12 +174,14 @@ async def test_a_renewed_certificate_is_used_and_a_bad_one_is_not(start, stack, 
     files["listen_cert"].write_bytes(pki.leaf(second).pem)
     with pytest.raises(ConfigError, match="a certificate and its unencrypted key"):
         read_certificates(replace(proxy._settings, **files))
-    await proxy.reload(proxy._settings)
+    await proxy.prepare(proxy._settings)
+    await proxy.reload()
     assert "keeps its previous certificates" in proxy.warnings()[0].message
     running = connect(stack, port, first)(b"slow")
     await eventually(lambda: shop.running)
     write_files(tmp_path, second)
-    await proxy.reload(proxy._settings)
+    await proxy.prepare(proxy._settings)
+    await proxy.reload()
     assert (await connect(stack, port, second)(b""), proxy.warnings()) == (b"a", [])
     shop.finish.set()
     assert await running == b"a"

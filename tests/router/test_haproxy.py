@@ -217,7 +217,8 @@ async def test_a_reload_fails_no_request(start, port, services):
     await eventually(lambda: old.executed)
     async with calling(port) as outcomes:
         await until_more(outcomes, "a")
-        await proxy.reload(replace(proxy._settings, max_connections=3000))
+        await proxy.prepare(replace(proxy._settings, max_connections=3000))
+        await proxy.reload()
         await until_more(outcomes, "a")
         draining = asyncio.create_task(drain(proxy, old))
         await eventually(lambda: not proxy._sending)
@@ -359,7 +360,8 @@ async def test_a_session_outlives_a_reload_but_not_its_member(start, port, servi
     callers = [Caller(port), Caller(port)]
     await proxy.send_to(*(one.server for one in services))
     at = {await caller.post(): caller for caller in callers}
-    await proxy.reload(replace(proxy._settings, max_connections=3000))
+    await proxy.prepare(replace(proxy._settings, max_connections=3000))
+    await proxy.reload()
     await drain(proxy, services[0])
     assert await at["a"].post() == "a"
     await proxy.disconnect(services[0].address)

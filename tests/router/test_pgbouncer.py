@@ -147,7 +147,8 @@ async def test_a_reload_keeps_the_callers_connections(server, start, tmp_path):
     await proxy.send_to(server.first)
     async with await proxy.connect() as kept:
         (tmp_path / "extra.ini").write_text("[pgbouncer]\ndefault_pool_size = 7")
-        await proxy.reload(replace(proxy._settings, hold_timeout_ms=9000))
+        await proxy.prepare(replace(proxy._settings, hold_timeout_ms=9000))
+        await proxy.reload()
 
         async def applied():
             found = {row["key"]: row["value"] for row in await proxy._console.run("SHOW CONFIG")}

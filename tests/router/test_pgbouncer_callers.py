@@ -228,7 +228,8 @@ async def test_the_last_good_users_outlast_a_reload_and_a_restart(server, serve,
     assert await proxy.ask()
     assert proxy.warnings() == []
     (tmp_path / "users").write_text('"shop" "SCR')
-    await proxy.reload(replace(proxy._settings))
+    await proxy.prepare(replace(proxy._settings))
+    await proxy.reload()
     await reports(proxy, "line 1")
     assert await proxy.ask()
     await proxy.stop()

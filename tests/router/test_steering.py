@@ -96,7 +96,10 @@ class RecordingProxy:
         if self.faults:
             raise self.faults.pop()
 
-    async def reload(self, settings):
+    async def prepare(self, settings):
+        pass
+
+    async def reload(self):
         pass
 
     def warnings(self):

@@ -1,4 +1,4 @@
-"""Real nodes whose syncs a test delays, and which record the file calls of their event loops."""
+"""Real processes whose disks a test delays, and which record the file calls of their loops."""
 
 import os
 
@@ -12,8 +12,17 @@ def setting(name):
     return float(os.readlink(f"{FOLDER}/{name}"))
 
 def note(call, target):
-    if threading.get_ident() != LOOP or str(target).startswith("/proc/") or not setting("record"):
+    if str(target).startswith(("/proc/", "/sys/", "/dev/")):
         return
+    if (call, type(target)) == ("open", int):  # It only wraps a descriptor.
+        return
+    thread = threading._active.get(threading.get_ident())
+    if (threading.get_ident() == LOOP or (thread and thread.name == "coord")) and setting("record"):
+        record(call, target)
+    while setting("stalled"):
+        time.sleep(0.02)
+
+def record(call, target):
     frame = sys._getframe()
     while frame.f_back and not frame.f_globals.get("__name__", "").startswith("coord."):
         frame = frame.f_back
@@ -44,12 +53,18 @@ class Disks:
         (folder / "sitecustomize.py").write_text(SITE)
         self._set("record", 0)
         self.delay_syncs(0)
+        self.stall_all_calls(False)
         path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
+        self.variables = {"PYTHONPATH": path}
         self.place = Place(enter=("/usr/bin/env", f"PYTHONPATH={path}"))
 
     def delay_syncs(self, seconds):
         """Also applies to the syncs that have begun."""
         self._set("sync_s", seconds)
+
+    def stall_all_calls(self, stalled=True):
+        """As on a disk of which nothing is cached."""
+        self._set("stalled", int(stalled))
 
     def record_calls(self):
         self._set("record", 1)

@@ -1,0 +1,19 @@
+"""The thread that works on the proxies' files, so that a stalled disk delays no route.
+
+It is not one of the loop's own, which must stay free to resolve the members' names.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, TypeVar, TypeVarTuple
+
+Result = TypeVar("Result")
+Arguments = TypeVarTuple("Arguments")
+
+_thread: Final = ThreadPoolExecutor(1, "files")
+
+
+async def in_file_thread(work: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
+    """Calls run in order. One that is cancelled has either not run, or ends before the next."""
+    return await asyncio.get_running_loop().run_in_executor(_thread, work, *arguments)
