@@ -46,6 +46,15 @@ def _escape(line: str) -> str:
     return _CONTROL.sub(lambda found: json.dumps(found[0])[1:-1], line)
 
 
+def _encode(line: str) -> bytes:
+    text = f"\n{CONTINUED}".join(map(_escape, line[:LINE_MAX].rstrip("\n").split("\n")))
+    return text.encode(errors="backslashreplace")[:LINE_MAX] + b"\n"
+
+
+class ReadsFiles:
+    """The base of a log message's arguments whose `__str__` may wait for a disk."""
+
+
 class LogQueue:
     """Runs writes in order, in a thread that starts with the first one."""
 
@@ -117,15 +126,20 @@ class Output(logging.Handler):
         self._reading = threading.Lock()
 
     def emit(self, record: logging.LogRecord) -> None:
+        # A traceback shows lines of source files.
+        if record.exc_info or any(isinstance(one, ReadsFiles) for one in record.args or ()):
+            self.queue.put(lambda: self._write(_encode(self._text(record))))
+        else:
+            self.write(self._text(record))
+
+    def _text(self, record: logging.LogRecord) -> str:
         try:
-            self.write(self.format(record))
+            return self.format(record)
         except Exception:
-            self.write(f"cannot format the log message {record.msg!r}")
+            return f"cannot format the log message {record.msg!r}"
 
     def write(self, line: str) -> None:
-        text = f"\n{CONTINUED}".join(map(_escape, line[:LINE_MAX].rstrip("\n").split("\n")))
-        data = text.encode(errors="backslashreplace")[:LINE_MAX] + b"\n"
-        self.queue.put(partial(self._write, data))
+        self.queue.put(partial(self._write, _encode(line)))
 
     def capture(self) -> None:
         """Also queues what is written to the descriptor directly, as gRPC's C code does. Only for a

@@ -10,6 +10,8 @@ import sys
 
 import pytest
 
+from tests.support.client.programs import Programs
+from tests.support.cluster.disks import Disks
 from tests.support.processes import fill
 
 pytestmark = pytest.mark.slow
@@ -27,6 +29,20 @@ for _ in range({LINES}):
 os.write(2, b"a line from C\\n")
 print("done", flush=True)
 sys.stdin.read()
+"""
+FAILS = """
+import logging, signal
+from coord.system.logqueue import stderr
+
+logging.basicConfig(handlers=[stderr])
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print("ready")
+signal.sigwait([signal.SIGTERM])
+try:
+    int('the source')
+except ValueError:
+    logging.exception("failed")
+stderr.queue.flush(30)
 """
 
 
@@ -94,3 +110,14 @@ def test_text_from_outside_cannot_begin_a_line():
         assert line.isprintable()
         assert len(line) < 48 << 10
     assert "".join(line[8:] for line in lines if line[0] == "o").count("forged") == len(breaks)
+
+
+def test_the_caller_reads_no_source_for_a_traceback(tmp_path):
+    disks = Disks(tmp_path / "disks")
+    (tmp_path / "program.py").write_text(FAILS)
+    with Programs(tmp_path, ()) as programs:
+        program = programs.start("program.py", **disks.variables)
+        program.expect("ready")
+        disks.record_calls()
+        assert "int('the source')" in program.terminate()
+    assert not disks.calls_on_loops()

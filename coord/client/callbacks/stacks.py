@@ -9,47 +9,68 @@ from types import FrameType
 from typing import Any
 
 from coord.client.callbacks.calls import Call
+from coord.system.logqueue import ReadsFiles
 
 FRAMES_MAX = 16
 PLACES_MAX = 5
 
-
-def thread_stack(ident: int) -> str:
-    frame = sys._current_frames().get(ident)
-    return _format([one for one, _ in traceback.walk_stack(frame)][::-1]) if frame else ""
+_Stack = list[traceback.FrameSummary]
 
 
-def locate(call: Call) -> str:
+class Places(ReadsFiles):
+    """An argument for a log message: headings with stacks. The log's thread reads the source."""
+
+    def __init__(self, *places: tuple[str, _Stack]) -> None:
+        self._places = places
+
+    def __str__(self) -> str:
+        return "\n".join(
+            heading + "".join(traceback.format_list(stack)).rstrip()
+            for heading, stack in self._places
+        )
+
+
+def thread_stack(ident: int) -> Places:
+    return Places(("", _thread_stack(ident)))
+
+
+def locate(call: Call) -> Places:
     """The call's threads and coroutine, and what it has started. Call it in the event loop."""
-    return "\n".join(islice(_places(call), PLACES_MAX))
+    return Places(*islice(_places(call), PLACES_MAX))
 
 
-def _places(call: Call) -> Iterator[str]:
+def _places(call: Call) -> Iterator[tuple[str, _Stack]]:
     for ident in call.threads.copy():
-        yield f"A thread is at:\n{thread_stack(ident)}"
+        yield "A thread is at:\n", _thread_stack(ident)
     if call.task is not None and (stack := _task_stack(call.task)):
-        yield f"Its coroutine is at:\n{stack}"
+        yield "Its coroutine is at:\n", stack
     for item in call.running():
-        stack = _task_stack(item.task) if item.task else ""
-        yield f"It has started {item}" + (f", which is at:\n{stack}" if stack else "")
+        stack = _task_stack(item.task) if item.task else []
+        yield f"It has started {item}" + (", which is at:\n" if stack else ""), stack
 
 
-def _task_stack(task: "asyncio.Task[Any]") -> str:
+def _thread_stack(ident: int) -> _Stack:
+    frame = sys._current_frames().get(ident)
+    return _summarize([one for one, _ in traceback.walk_stack(frame)][::-1]) if frame else []
+
+
+def _task_stack(task: "asyncio.Task[Any]") -> _Stack:
     """Empty if it has only the SDK's frames, as when it waits for work in a thread."""
     frames = []
     awaitable: object = task.get_coro()  # `Task.get_stack` returns only the outermost frame.
     while frame := getattr(awaitable, "cr_frame", None) or getattr(awaitable, "gi_frame", None):
         frames.append(frame)
         awaitable = getattr(awaitable, "cr_await", None) or getattr(awaitable, "gi_yieldfrom", None)
-    return _format(frames)
+    return _summarize(frames)
 
 
-def _format(frames: Iterable[FrameType]) -> str:
+def _summarize(frames: Iterable[FrameType]) -> _Stack:
     """Leaves out the frames of the SDK and of asyncio."""
     shown = [
-        (frame, frame.f_lineno)
+        traceback.FrameSummary(
+            frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name, lookup_line=False
+        )
         for frame in frames
         if not str(frame.f_globals.get("__name__")).startswith(("coord.client.", "asyncio."))
     ]
-    summary = traceback.StackSummary.extract(iter(shown[-FRAMES_MAX:]))
-    return "".join(summary.format()).rstrip()
+    return shown[-FRAMES_MAX:]

@@ -17,6 +17,7 @@ from coord.agent.process.state_lock import lock_state_directory
 from coord.errors import StorageError
 from coord.system import SystemClock
 from tests.support.agent.guardian import SLOW_TO_STOP, guarded
+from tests.support.cluster.disks import Disks
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -308,3 +309,18 @@ async def test_the_next_agent_gets_the_certificates_of_a_full_group(tmp_path: Pa
         successor.close()
     assert handoff is not None
     assert handoff.state == state
+
+
+async def test_a_running_guardian_makes_no_file_call(tmp_path, monkeypatch, is_alive):
+    disks = Disks(tmp_path / "disks")
+    monkeypatch.setenv("PYTHONPATH", disks.variables["PYTHONPATH"])
+    async with guarded(tmp_path) as (processes, _):
+        disks.record_calls()
+        command = (sys.executable, "-ISc", DAEMONIZES, f"{tmp_path}/daemon")
+        program = processes.run(command, {}, main=True)
+        daemon = await daemon_pid(tmp_path / "daemon")
+        await processes.call(("/bin/echo", "a hook"), {})
+        processes.set_kill_deadline(SystemClock().member_ms() + 100)
+        await program.ended
+        assert not is_alive(daemon)
+        assert not disks.calls_on_loops()
