@@ -208,11 +208,12 @@ def _format_summary(summary: Summary) -> str:
         f"; with a troubled minority: {summary.minority_runs} runs, "
         f"{summary.healthy_primary_s:.0f} s of healthy primaries"
     )
+    vouched = f"; {summary.vouched} vouched heartbeats"
     return (
         f"{stats['runs']} runs, {stats['faults']} faults, {stats['virtual_hours']} simulated "
         f"hours: {stats['violations']} safety violations, {stats['liveness_failures']} liveness "
         f"failures{failsafe if summary.extensions else ''}"
-        f"{minority if summary.minority_runs else ''}"
+        f"{minority if summary.minority_runs else ''}{vouched if summary.vouched else ''}"
     )
 
 

@@ -100,6 +100,7 @@ class Summary:
     takeovers: int = 0
     minority_runs: int = 0
     healthy_primary_s: float = 0
+    vouched: int = 0
     dense_faults: int = 0
     dense_cpu_s: float = 0
     """Excludes runs with `sparse_faults`, which exist to cover time rather than faults."""
@@ -114,6 +115,7 @@ class Summary:
         self.takeovers += result.takeovers
         self.minority_runs += result.healthy_primary_s > 0
         self.healthy_primary_s += result.healthy_primary_s
+        self.vouched += result.vouched
         if not result.sparse_faults:
             self.dense_faults += result.faults
             self.dense_cpu_s += result.cpu_s
@@ -140,6 +142,7 @@ class Summary:
             "takeovers_after_promises": self.takeovers,
             "minority_runs": self.minority_runs,
             "healthy_primary_seconds": round(self.healthy_primary_s),
+            "vouched_heartbeats": self.vouched,
         }
 
     @property

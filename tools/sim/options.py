@@ -121,7 +121,9 @@ class Options:
     always_vouch: bool = False
     """A node asks the others to vouch for every heartbeat, as soon as it arrives."""
     disk_check: str = ""
-    """The run ends with this one of `checks.slow_disks` or `checks.vouching_races`."""
+    """The run ends with this one of `runner.DISK_CHECKS`."""
+    upgrade: bool = False
+    """The initial nodes begin with a release from before vouching."""
 
     def __str__(self) -> str:
         groups = ", ".join(

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from coord.config.load import DRIFT_MAX_PPM
 from coord.core.ids import GroupName
 from coord.node.leader.leadership import LeaderPhase
 from tools.sim.checks.clocks import check_clocks
@@ -16,6 +17,7 @@ from tools.sim.checks.safety import SafetyChecker
 from tools.sim.checks.slow_disks import SLOW_DISKS
 from tools.sim.checks.stability import check_stability
 from tools.sim.checks.transfer import check_transfer
+from tools.sim.checks.vouching_operations import OPERATIONS
 from tools.sim.checks.vouching_races import RACES
 from tools.sim.cluster.agent import SimAgent
 from tools.sim.cluster.bindings import bind_to_simulator
@@ -38,6 +40,7 @@ from tools.sim.faults.catalog import (
 from tools.sim.faults.membership import is_fully_redundant
 from tools.sim.faults.minority import TROUBLES
 from tools.sim.options import (
+    GroupOptions,
     Options,
     draw_failsafe_options,
     draw_minority_options,
@@ -65,7 +68,7 @@ DIRECTED_SHARE = 0.4
 """The fraction of a `--failsafe` campaign's runs that are one of `DIRECTED_RUNS`."""
 TROUBLE_EVERY_LEASES = 0.5
 """Most of these attempts find that no further node may be troubled."""
-DISK_CHECKS = {**SLOW_DISKS, **RACES}
+DISK_CHECKS = {**SLOW_DISKS, **RACES, **OPERATIONS}
 
 
 @dataclass(slots=True)
@@ -126,8 +129,14 @@ def lock_options(seed: str) -> Options:
 def vouching_options(seed: str) -> Options:
     """A run of a `--vouching` campaign. Its `lease_max` leaves time for vouching, and its faults
     are rare enough for sessions to last."""
-    takes_locks = SimRandomSource(f"{seed}/vouching options").happens(0.25)
-    options = replace((lock_options if takes_locks else ordinary_options)(seed), always_vouch=True)
+    rng, ordinary = SimRandomSource(f"{seed}/vouching options"), ordinary_options(seed)
+    takes_locks = rng.happens(0.25)
+    options = replace(lock_options(seed) if takes_locks else ordinary, always_vouch=True)
+    # Nobody vouches in failsafe mode, and most uses of a lock end before their second heartbeat.
+    if all(plan.spec.failsafe_ms or plan.locks == plan.members for plan in options.groups):
+        spec = replace(ordinary.groups[0].spec, failsafe_ms=0)
+        service = GroupOptions(name=GroupName("c"), spec=spec, members=2)
+        options = replace(options, groups=(*options.groups, service))
     if options.brief_outages:
         return options
     return replace(
@@ -137,6 +146,7 @@ def vouching_options(seed: str) -> Options:
         fault_every_s=max(options.fault_every_s, 0.3 * options.time_scale),
         duration_s=min(options.duration_s, 90 * options.time_scale),
         minority_leases=0,
+        upgrade=not takes_locks and rng.happens(0.25),
     )
 
 
@@ -146,10 +156,20 @@ def disk_options(seed: str, check: str = "") -> Options:
     options = replace(minority_options(seed), minority_leases=0, clock_rounds=0, disk_check=check)
     spec = replace(options.groups[0].spec, lease_ms=options.settings.lease_default_ms)
     groups = tuple(replace(plan, spec=spec) for plan in options.groups)
-    if check in RACES:
-        options = replace(options, nodes=options.nodes[:3], agents=0, snapshot_every=5)
-        return replace(options, groups=groups[:1], always_vouch=True)
-    return replace(options, groups=groups, settings=replace(options.settings, lease_max_ms=60_000))
+    settings = replace(options.settings, lease_max_ms=60_000)
+    if check in SLOW_DISKS:
+        return replace(options, groups=groups, settings=settings)
+    return replace(
+        options,
+        nodes=options.nodes[:3] if check in RACES else options.nodes,
+        groups=groups[:1],
+        settings=replace(settings, lease_max_ms=20_000, drift_ppm=DRIFT_MAX_PPM),
+        agents=0,
+        snapshot_every=1000 if check == "voter replaced" else 5,
+        witnessed=check == "witness",
+        upgrade=check.endswith("upgrade"),
+        always_vouch=True,
+    )
 
 
 def failsafe_options(seed: str) -> Options:

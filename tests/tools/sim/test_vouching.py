@@ -3,6 +3,7 @@
 import pytest
 
 from tools.sim.campaign import Campaign
+from tools.sim.checks.vouching_operations import OPERATIONS
 from tools.sim.mutants import core, vouching
 from tools.sim.mutants.catalog import mutants_in, run_mutant
 from tools.sim.runner import Simulation, disk_options
@@ -17,16 +18,31 @@ def test_primaries_keep_their_terms(check):
     assert result.vouched > 50
 
 
-def test_vouching_for_every_heartbeat_is_safe_under_faults():
-    result = Campaign(vouching=True).run("2")
+@pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.parametrize("seed", ["1", pytest.param("2", marks=pytest.mark.extended)])
+def test_a_primary_needs_no_log_before_and_after_an_operation(operation, seed):
+    result = Simulation(seed, disk_options(seed, operation)).run()
+    assert result.violations + result.liveness_failures == []
+
+
+@pytest.mark.parametrize("seed", ["2", "12"], ids=["with locks", "with failsafe mode"])
+def test_vouching_for_every_heartbeat_is_safe_under_faults(seed):
+    result = Campaign(vouching=True).run(seed)
     assert result.violations + result.liveness_failures == []
     assert result.faults > 20
     assert result.vouched > 20
 
 
-@pytest.mark.parametrize(
-    "mutant", [*mutants_in(vouching), core.expiry_unchecked], ids=lambda mutant: mutant.name
-)
+def mutant_cases():
+    """The regular tier has one mutant for each script."""
+    seen = set()
+    for mutant in (core.expiry_unchecked, *mutants_in(vouching)):
+        marks = [pytest.mark.extended] if mutant.disk_check in seen else []
+        seen.add(mutant.disk_check)
+        yield pytest.param(mutant, id=mutant.name, marks=marks)
+
+
+@pytest.mark.parametrize("mutant", list(mutant_cases()))
 def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
     outcome = run_mutant(mutant, ["1", "2", "3"])
     assert outcome.result is not None, outcome.description

@@ -7,11 +7,11 @@ from typing import Protocol
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName, SessionId
-from coord.core.levels import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL, VOUCHING_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Report
 from coord.core.receipts import KEY_BYTES
-from coord.core.state import Group, Outcome, Slot, State
+from coord.core.state import Group, Outcome, Session, Slot, State
 from coord.core.vouching import Voters
 from coord.daemon import quarantine
 from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
@@ -48,6 +48,8 @@ READ_MS = 3
 STEPS_MAX = 400
 """More steps than this in one second without any input count as a busy loop."""
 SYNC_MS = 0.5
+OLD_LEVEL = 12
+"""The feature level of release 0.4.0."""
 
 
 class NodeWatcher(Protocol):
@@ -144,6 +146,12 @@ class SimNode:
         """No sync that begins earlier ends before this time."""
         self.unlogged: set[str] = set()
         """The members whose heartbeats are lost on the way from this node to the log."""
+        self.log_limit: int | None = None
+        """Later entries do not arrive, as if the leader's messages had no room for them."""
+        self.misses_consent_requests = False
+        is_old = options.upgrade and name in options.nodes
+        self.feature_level = OLD_LEVEL if is_old else FEATURE_LEVEL
+        """Of its release. An old node runs the same code, but must meet nothing that is newer."""
         self.snapshot_padding = b""
         """Appended to each snapshot, to make it as large as that of a real cluster."""
         self._world = world
@@ -262,6 +270,7 @@ class SimNode:
         self.empty_disk()
 
     def empty_disk(self) -> None:
+        self.feature_level = FEATURE_LEVEL
         self.disk = MemoryDisk(capacity_bytes=1 << 30)
 
     def _die(self) -> None:
@@ -389,6 +398,8 @@ class SimNode:
         for peer, envelope in effects.outbox:
             self._network.send(self.name, peer, envelope)
         state = self.replica.state
+        if state.feature_level > self.feature_level:
+            self._watcher.fail(f"{self.name} is too old for feature level {state.feature_level}")
         if state.roster.epoch > self.roster.epoch:
             self.roster = state.roster
         self.last_holders.follow(state, effects.events)
@@ -432,7 +443,9 @@ class SimNode:
     def hello(self) -> peer_pb2.Hello:
         # A real node does this whenever it applies a configuration.
         self.identity.join_guard.update_roster(self.replica.state, Roster)
-        return self.identity.hello()
+        hello = self.identity.hello()
+        hello.feature_level = self.feature_level
+        return hello
 
     def accepts_peer(self, hello: peer_pb2.Hello) -> bool:
         with CrashOnError(self):
@@ -440,6 +453,14 @@ class SimNode:
         return False
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
+        if self.feature_level < VOUCHING_LEVEL and envelope.talk.HasField("vouching"):
+            self._watcher.fail(f"{self.name} is too old for a message about vouching from {peer}")
+            return
+        if self.misses_consent_requests and envelope.talk.vouching.HasField("ask_consent"):
+            return
+        if self.log_limit is not None and (append := envelope.raft.append).entries:
+            del append.entries[max(0, self.log_limit - append.previous_index) :]
+
         def handle() -> None:
             reply = self.replica.receive(peer, envelope)
             if reply is not None:
@@ -454,9 +475,8 @@ class SimNode:
     def link_up(self, peer: NodeName) -> None:
         def connect() -> None:
             self.replica.connected(peer)
-            self.replica.leader.context.levels.peer_levels[peer] = (
-                FEATURE_LEVEL  # As the peer's report would.
-            )
+            level = min(self.feature_level, self._network.level_of(peer))
+            self.replica.leader.context.levels.peer_levels[peer] = level  # As a report would.
             self.replica.addresses.on_report(peer, self._network.address_of(peer))
 
         self._handle(connect)
@@ -486,8 +506,11 @@ class SimNode:
         else:
             replica.heartbeat(session, sequence, report, taken)
         if live and self._options.always_vouch:
-            for peer, envelope in replica._run_vouching(sync_running_ms=live.ttl_ms):
-                self._network.send(self.name, peer, envelope)
+            self.ask_to_vouch(live)
+
+    def ask_to_vouch(self, session: Session) -> None:
+        for peer, envelope in self.replica._run_vouching(sync_running_ms=session.ttl_ms):
+            self._network.send(self.name, peer, envelope)
 
     def _acknowledge_vouched(self, acks: Acks) -> None:
         for handle, sequence in acks:

@@ -239,13 +239,17 @@ class SessionHandler(MemberStream):
         for session, sequence in acks:
             self._on_ack(session, sequence)
             self._check_taken(session, sequence)
-        self.vouched(acks)
+        self._send_acks(acks, self._node.replica.state.applied)
 
     def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        self._send_acks(acks, 0)
+
+    def _send_acks(self, acks: Sequence[tuple[SessionId, int]], index: int) -> None:
         for session, sequence in acks:
             if sequence <= self._received.get(session, -1):
                 self.late, self.has_acknowledged = sequence < self._received[session], True
                 response = Response()
+                response.header.applied_index = index
                 response.acks.acks.add(session_id=session, sequence=sequence)
                 self._send(response)
 

@@ -237,10 +237,10 @@ class SimStream:
         settings = self._node.replica.state.settings
         if settings.cluster_id and self._cluster != (settings.cluster_id, settings.cluster_uid):
             self._cluster = (settings.cluster_id, settings.cluster_uid)
-            response.header.CopyFrom(header_of(self._node))
+            response.header.MergeFrom(header_of(self._node))
         receipt = self._node.replica.receipts.issue(self._node.replica.state)
         if receipt != self._sent_receipt:
-            response.header.CopyFrom(header_of(self._node))
+            response.header.MergeFrom(header_of(self._node))
             response.header.receipt = self._sent_receipt = receipt
         if self._open and self._loop.alive:
             self._down.send(partial(self._loop.call_soon, self._receive, response))
@@ -251,7 +251,7 @@ class SimStream:
         if not self._open:
             return
         try:
-            if response.HasField("header"):
+            if response.header.HasField("node_list"):  # Other headers have only an index.
                 self._pool.note_response(self.endpoint, response.header)
         except Unavailable as foreign:
             self._end(foreign)

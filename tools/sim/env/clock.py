@@ -139,6 +139,10 @@ class MachineClock:
         self.rtc = SimRtc(self._world, self, resolution_us)
         self.pauses = PauseMeter(self.rtc)
 
+    def set_rate(self, ppm: int) -> None:
+        before_us, self._rate_ppm = self._oscillator_us(), ppm
+        self._started_us += before_us - self._oscillator_us()
+
     def slew(self, ppm: int) -> None:
         self._read()
         self._slewed = (self._raw_us, *self._slew_us())

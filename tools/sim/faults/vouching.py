@@ -3,6 +3,7 @@
 from functools import partial
 
 from coord.core.ids import SlotIndex
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.requests import failover
 from coord.core.state import Session
 from coord.errors import Rejected
@@ -79,9 +80,21 @@ def kill_primary_and_fail_over_now(sim: FaultContext) -> str:
     return f"{member.key} is killed, and an operator fails over with --now"
 
 
+def upgrade_node(sim: FaultContext) -> str:
+    old = [node for node in sim.nodes if node.feature_level < FEATURE_LEVEL and node.running]
+    if not old:
+        return ""
+    node = sim.rng.one_of(old)
+    node.crash(power=False)
+    node.feature_level = FEATURE_LEVEL
+    sim.later(0.1, 1, node.start)
+    return f"{node.name} is upgraded"
+
+
 VOUCHING_FAULTS: dict[Fault, float] = {
     slow_most_disks: 2,
     stall_most_disks: 2,
     keep_heartbeats_from_log: 8,
     kill_primary_and_fail_over_now: 4,
+    upgrade_node: 15,
 }

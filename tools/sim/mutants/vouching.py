@@ -1,12 +1,18 @@
 """Mutants of the rules for renewals without a disk, numbered as in the guarantees.
 
-That of rule 6 is `core.expiry_unchecked`.
+A further one of rule 6 is `core.expiry_unchecked`.
 """
 
+from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
+from coord.client.lease.tracker import LeaseTracker
 from coord.core import vouching
-from coord.core.vouching import Consents, Poll, UnappliedLog, Voter
+from coord.core.commands import CheckReceipt, Configure, Transfer
+from coord.core.ids import LogIndex
+from coord.core.vouching import Consents, Poll, Voter
+from coord.node.vouching import exchange
 from coord.node.vouching.exchange import Exchange
 from coord.node.vouching.reports import KeptReports
 from tools.sim.mutants.base import mutant
@@ -33,7 +39,29 @@ def any_voters_vouch(patches: Patches) -> None:
     patches.replace(Exchange, "_votes_among", lambda *_: True)
 
 
+@mutant("a new node does not vouch in its predecessor's place", disk_check="voter replaced")
+def any_incarnation_vouches(patches: Patches) -> None:
+    patches.replace(Exchange, "_votes_among", lambda self, voters_id: voters_id == self._voters.id)
+
+
+@mutant("no node is asked to vouch before all are upgraded", disk_check="upgrade")
+def old_nodes_asked(patches: Patches) -> None:
+    patches.replace(exchange, "VOUCHING_LEVEL", 0)
+
+
 # ---- rule 2 ----
+
+
+@mutant("no node vouches for a refused session", disk_check="session refused")
+def refused_session_vouched(patches: Patches) -> None:
+    patches.wrap(
+        vouching, "_may_renew", lambda may, state, session: may(state, replace(session, refused=""))
+    )
+
+
+@mutant("no node vouches for a member in failsafe mode", disk_check="failsafe turned on")
+def failsafe_member_vouched(patches: Patches) -> None:
+    patches.replace(vouching, "_may_renew", lambda state, session: not session.refused)
 
 
 @mutant("no node vouches for a session that has ended", disk_check="heartbeat after failover")
@@ -41,9 +69,35 @@ def ended_session_vouched(patches: Patches) -> None:
     patches.replace(Voter, "_known_renewal", lambda self, state, request: request.renewed_index)
 
 
+def _ignore_unapplied(patches: Patches, kind: type) -> None:
+    patches.wrap(
+        vouching, "scan_log", lambda scan, log: scan(c for c in log if not isinstance(c, kind))
+    )
+
+
 @mutant("an unapplied ending prevents vouching", disk_check="heartbeat after failover")
 def unapplied_ending_ignored(patches: Patches) -> None:
-    patches.replace(vouching, "scan_log", lambda _: UnappliedLog())
+    _ignore_unapplied(patches, Transfer)
+
+
+@mutant("an unapplied check of a receipt prevents vouching", disk_check="heartbeat after receipt")
+def unapplied_receipt_ignored(patches: Patches) -> None:
+    _ignore_unapplied(patches, CheckReceipt)
+
+
+@mutant("an unapplied lower lease_max limits vouching", disk_check="lease_max lowered")
+def unapplied_limit_ignored(patches: Patches) -> None:
+    _ignore_unapplied(patches, Configure)
+
+
+@mutant("no node vouches for roles that lack a logged release", disk_check="roles after release")
+def unapplied_release_ignored(patches: Patches) -> None:
+    patches.wrap(vouching, "scan_log", lambda scan, log: scan(log)._replace(releases=()))
+
+
+@mutant("no node vouches for roles that lack an applied release", disk_check="roles after release")
+def applied_release_ignored(patches: Patches) -> None:
+    patches.replace(Voter, "on_applied", lambda *_: None)
 
 
 @mutant("a session's first renewal is committed", disk_check="asker alone")
@@ -69,6 +123,21 @@ def restart_forgets_consent(patches: Patches) -> None:
     )
 
 
+@mutant("a node that has lost entries does not vouch", disk_check="voter loses renewal")
+def abstaining_node_vouches(patches: Patches) -> None:
+    patches.wrap(Voter, "begin", lambda begin, *args, abstaining: begin(*args, abstaining=False))
+
+
+@mutant("vouching needs a renewal after the upgrade", disk_check="expiry during upgrade")
+def old_renewal_vouched(patches: Patches) -> None:
+    def follow(original: Original, self: Exchange, state: Any) -> None:
+        if self.voter.unknown_up_to is None:
+            self.voter.unknown_up_to = self._engine.status().last_index
+        original(self, state)
+
+    patches.wrap(Exchange, "follow", follow)
+
+
 @mutant("vouching ends before a restored cluster grants", disk_check="stall beyond lease_max")
 def vouching_unlimited(patches: Patches) -> None:
     patches.replace(Voter, "_outlasts_restore", lambda *_: False)
@@ -84,6 +153,57 @@ def leader_consents_alone(patches: Patches) -> None:
         return agreed + lacking, []
 
     patches.wrap(Consents, "update", update)
+
+
+def _assume_own_consent(patches: Patches, applies: Callable[[Voter, Any], bool]) -> None:
+    def update(original: Original, self: Consents, *args: Any) -> Any:
+        during = Patches()
+        during.wrap(
+            Voter,
+            "consent",
+            lambda ask, voter, state, one, ms: ask(voter, state, one, ms) or applies(voter, one),
+        )
+        try:
+            return original(self, *args)
+        finally:
+            during.undo()
+
+    patches.wrap(Consents, "update", update)
+
+
+@mutant("the leader's own consent follows the same rules", disk_check="leader vouches")
+def own_consent_assumed(patches: Patches) -> None:
+    _assume_own_consent(patches, lambda voter, expiry: True)
+
+
+@mutant("the leader consents at the moment of its proposal", disk_check="voters removed")
+def own_consent_kept(patches: Patches) -> None:
+    _assume_own_consent(patches, lambda voter, expiry: expiry in voter._consented.items())
+
+
+@mutant("a node consents only if it has applied the renewal", disk_check="voter lacks renewal")
+def consents_without_renewal(patches: Patches) -> None:
+    def consent(original: Original, self: Voter, state: Any, expiry: Any, now_ms: int) -> Any:
+        ahead = state.copy()
+        ahead.applied = expiry[1]
+        return original(self, ahead, expiry, now_ms)
+
+    patches.wrap(Voter, "consent", consent)
+
+
+@mutant("a vouched lease includes the drift", disk_check="asker alone")
+def vouches_without_drift(patches: Patches) -> None:
+    patches.replace(vouching, "expiry_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
+
+
+@mutant("a vouched lease counts from no earlier than the arrival", disk_check="heartbeat waits")
+def vouched_lease_too_short(patches: Patches) -> None:
+    patches.wrap(vouching, "request_for", lambda ask, state, handle, ms: ask(state, handle, 2 * ms))
+
+
+@mutant("a vouched lease counts from no later than the arrival", disk_check="heartbeat waits")
+def vouched_lease_too_long(patches: Patches) -> None:
+    patches.wrap(vouching, "request_for", lambda ask, state, handle, ms: ask(state, handle, 0))
 
 
 @mutant("a node does not consent within a lease that it vouched for", disk_check="asker alone")
@@ -118,7 +238,30 @@ def new_voters_consent_at_once(patches: Patches) -> None:
     ignore_change(patches, at_start=False)
 
 
+@mutant("the wait after a node's start includes the drift", disk_check="voter restarts")
+def restart_forgets_drift(patches: Patches) -> None:
+    patches.wrap(
+        Voter, "_bound_until_ms", lambda until, self, one: until(self, replace(one, drift_ppm=0))
+    )
+
+
+# ---- rule 6 ----
+
+
+@mutant("a later renewal lets a node vouch again", disk_check="renewal before expiry")
+def consent_is_permanent(patches: Patches) -> None:
+    def may_be_expiring(original: Original, self: Voter, handle: Any, index: LogIndex) -> Any:
+        return handle in self._consented or original(self, handle, index)
+
+    patches.wrap(Voter, "_may_be_expiring", may_be_expiring)
+
+
 # ---- reports ----
+
+
+@mutant("a member repeats `taken` until its commit", disk_check="taken not logged, all restart")
+def vouched_taken_forgotten(patches: Patches) -> None:
+    patches.wrap(LeaseTracker, "acked", lambda acked, *args, **_: acked(*args))
 
 
 @mutant("what came with a vouched heartbeat reaches the leader", disk_check="taken not logged")
