@@ -68,6 +68,14 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
     return kept
 
 
+def name_group(diagnostics: types_pb2.Diagnostics, group: str) -> None:
+    """A database's driver does not know its group, so its advice has a placeholder."""
+    diagnostics.warnings[:] = [
+        text.replace("coordctl restart GROUP ", f"coordctl restart {group} ")
+        for text in diagnostics.warnings
+    ]
+
+
 def find_obstacle(diagnostics: types_pb2.Diagnostics, *, after_restart: bool = False) -> str:
     """The warning that bars a planned move to this member; empty if there is none."""
     codes = LASTING_OBSTACLES if after_restart else OBSTACLES

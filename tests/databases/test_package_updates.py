@@ -47,7 +47,7 @@ def test_a_server_keeps_its_files_and_gets_new_extensions(cluster, installed):
     cluster.bootstrap(a)
     update(installed[0])
     a.sql("DO 'BEGIN END'")
-    wait_for(lambda: cluster.warning("update_not_in_use"))
+    assert f"restart {GROUP} --pending" in wait_for(lambda: cluster.warning("update_not_in_use"))
     a.reload()
     for file in extension:
         (later / file.name).rename(file)
@@ -96,11 +96,12 @@ def test_a_standby_with_replaced_files_gets_the_role_only_after_its_restart(clus
     b.data.with_suffix(".programs").touch()
     cluster.bootstrap(a, b)
     replace_server(installed[0])
-    wait_for(lambda: cluster.warning("server_files_replaced"))
+    assert f"restart {GROUP} " in wait_for(lambda: cluster.warning("server_files_replaced"))
     wait_for(lambda: cluster.warning("update_not_in_use"))
     for command in (["switchover"], ["restart", "--member", a.name, "--yes"]):
         refusal = cluster.coordctl(*command, GROUP).stderr
         assert "replaced the files" in " ".join(refusal.split())
+        assert "GROUP" not in refusal
     restart = cluster.coordctl("restart", GROUP, "--pending", "--yes")
     assert restart.returncode == 0, restart.stderr
     assert cluster.primary() is b

@@ -260,7 +260,7 @@ class Leadership:
             if handle is not None:
                 if heartbeat.identity in ("", state.sessions[handle].identity):
                     self._batch.add((handle,), (heartbeat.sequence,), since_ms)
-                    self.members.record_diagnostics(handle, heartbeat)
+                    self.members.record_diagnostics(handle, state.sessions[handle].group, heartbeat)
             elif self.phase is LeaderPhase.ACTIVE:
                 unknown = self._node.proposer.output.unknown_sessions.setdefault(origin, [])
                 unknown.append(SessionId(heartbeat.session_id))
@@ -287,7 +287,7 @@ class Leadership:
     ) -> None:
         session = state.sessions.get(handle)
         if session is not None and not session.lock:
-            self.members.record_diagnostics(handle, message)
+            self.members.record_diagnostics(handle, session.group, message)
         if session is None or self.members.sequences.get(handle, -1) > message.sequence:
             return
         if kept and message.sequence < state.renewed[handle][1]:

@@ -14,7 +14,7 @@ from coord.core.planning.ranking import NO_REPORT, Probe, Report
 from coord.core.planning.view import Succession
 from coord.node.interface import MemberFacts
 from coord.store.v1 import peer_pb2
-from coord.wire.diagnostics import find_obstacle
+from coord.wire.diagnostics import find_obstacle, name_group
 
 TARGET_MS = 3000
 """How long a standby stays a switchover's target after the switchover last waited for it."""
@@ -49,11 +49,12 @@ class MemberReports:
         self._target_until_ms.pop(session, None)
 
     def record_diagnostics(
-        self, handle: Handle, message: peer_pb2.Report | peer_pb2.StrangeBeat
+        self, handle: Handle, group: str, message: peer_pb2.Report | peer_pb2.StrangeBeat
     ) -> None:
         known = self._diagnostics.get(handle)
         if message.HasField("diagnostics") and (known is None or known[0] <= message.sequence):
             diagnostics = types_pb2.Diagnostics.FromString(message.diagnostics)
+            name_group(diagnostics, group)
             self._diagnostics[handle] = (message.sequence, diagnostics)
 
     def succession(self, session: Handle) -> Succession:
