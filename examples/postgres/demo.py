@@ -1,4 +1,4 @@
-"""Fail over three PostgreSQL servers behind HAProxy while a client writes.
+"""Fail over three PostgreSQL servers behind a router while a client writes.
 
 The primary's server is killed, then all processes of its host, and then a switchover follows. The
 table shows the write downtime of each step, and any lost commits.
@@ -9,26 +9,45 @@ import asyncio
 import os
 import sys
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from coord.agent.databases.postgres.config.binaries import find_programs
 from coord.daemon.local import LOOPBACK
 from tools.harness.group import PASSWORD
-from tools.harness.haproxy import HAPROXY, haproxy
+from tools.harness.haproxy import HAPROXY
 from tools.harness.postgres import PostgresGroup
+from tools.harness.processes import COORDCTL, running
+from tools.harness.servers import GROUP
 from tools.harness.workload import PaymentClient
 
 PAUSE_S = 1.0
 """The pause between failures, in which the client commits some payments."""
 
 
+@asynccontextmanager
+async def router(group: PostgresGroup) -> AsyncIterator[str]:
+    """Run a router, and yield the libpq DSN that leads through it."""
+    port = group.free_port
+    async with running(
+        *(*COORDCTL, "router", GROUP, "--listen", f"{LOOPBACK}:{port}", "--protocol", "postgres"),
+        *("--state", str(group.folder / "router")),
+        log=group.folder / "router.log",
+        port=port,
+        endpoints=group.cluster.endpoints,
+    ):
+        yield f"host={LOOPBACK} port={port} user=coord password={PASSWORD} dbname=postgres"
+
+
 async def run_demo(*, keep: bool) -> bool:
-    print("starting three nodes, three PostgreSQL servers, HAProxy and a client ...", flush=True)
-    async with PostgresGroup(synchronous="on") as group, haproxy(group) as dsn:
+    print("starting three nodes, three PostgreSQL servers, a router and a client ...", flush=True)
+    async with PostgresGroup(synchronous="on") as group, router(group) as dsn:
         client = PaymentClient(dsn)
         client.start()
         print(f"\n{'event':<34}{'write downtime':>22}   primary")
         for event in ("server killed (SIGKILL)", "host killed", "switchover"):
             primary = await group.wait_until_healthy()
+            await client.paid_after(time.monotonic())
             await asyncio.sleep(PAUSE_S)
             since_s = time.monotonic()
             if event.startswith("server"):
@@ -39,7 +58,9 @@ async def run_demo(*, keep: bool) -> bool:
             else:
                 await group.switchover()
                 await group.primary(other_than=primary)
-            gap_s = await client.recovered_after(since_s) - since_s
+            recovered_s = await client.recovered_after(since_s)
+            # Writes go on while a switchover is prepared.
+            gap_s = recovered_s - max(p.done_s for p in client.payments if p.done_s < recovered_s)
             successor = await group.primary()
             print(f"{event:<34}{gap_s * 1000:>19.0f} ms   {primary} -> {successor}", flush=True)
             if event.startswith("host"):

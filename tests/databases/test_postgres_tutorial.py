@@ -46,4 +46,5 @@ def test_the_tutorial_keeps_an_order_through_a_switchover(cluster):
     before, after = re.findall(r"^ 1001 \| +(\d+)$", done.stdout, re.M)
     assert before != after
     assert 'synchronous = "on"' in done.stdout
+    assert "ROUTER" in done.stdout
     assert "expired" in done.stdout
