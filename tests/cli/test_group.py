@@ -1,6 +1,10 @@
 """`coordctl group create` and `set`: every setting has an option, and `set` keeps the others."""
 
-from coord.api.v1 import types_pb2
+import re
+
+import pytest
+
+from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.output.render import milliseconds
 from coord.core.spec import GROUP_SETTINGS
 
@@ -39,3 +43,19 @@ def test_setting_one_thing_keeps_the_others_and_names_the_generation(coordctl, n
     assert written.dry_run
     assert milliseconds(written.spec.objective) == 2000
     assert milliseconds(written.spec.drill_every) == 30 * 86_400_000
+
+
+@pytest.mark.parametrize(
+    ("own_s", "members_s", "shown"),
+    [
+        (0, [], "the cluster's default"),
+        (0, [10, 3, 3, 0], "the cluster's default (members have 3 s, 10 s)"),
+        (5, [5], "5 s"),
+        (5, [3], "5 s (members have 3 s)"),
+    ],
+)
+def test_show_always_has_the_lease(coordctl, node, own_s, members_s, shown) -> None:
+    members = [{"id": "a", "lease": {"seconds": seconds}} for seconds in members_s]
+    group = {"spec": {"lease": {"seconds": own_s}}, "slots": [{}], "members": members}
+    node.responses["GetGroup"] = admin_pb2.GetGroupResponse(group=group)
+    assert re.findall(r"(?m)^lease +(.+)", coordctl("group", "show", "db").stdout) == [shown]

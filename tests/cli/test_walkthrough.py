@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from contextlib import AsyncExitStack
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -55,7 +56,10 @@ async def run_commands(commands: list[str], endpoints: list[str]) -> list[str]:
 
 async def test_walkthrough_matches_the_real_output(tmp_path: Path) -> None:
     """To regenerate: REWRITE_GOLDEN=1 scripts/test tests/cli/test_walkthrough.py"""
-    steps = re.split(r"^\$ ", GOLDEN.read_text(), flags=re.M)[1:]
+    # Within its window, the scheduled drill would start at once.
+    window = f"{datetime.now(UTC) + timedelta(days=3):%a} 02:00"
+    text = re.sub(r"[A-Z][a-z]{2} 02:00", window, GOLDEN.read_text())
+    steps = re.split(r"^\$ ", text, flags=re.M)[1:]
     async with LocalCluster(tmp_path, settings=SETTINGS) as cluster, AsyncExitStack() as cleanup:
         for number, zone in enumerate("abc", 1):
             member = coord.Member(

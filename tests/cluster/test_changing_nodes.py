@@ -33,7 +33,7 @@ async def test_membership_changes_do_not_disturb_a_primary(tmp_path: Path) -> No
         await cluster.until_voting("n1", "n2", "n3", "n4", "n5")
 
         if await cluster.leader() != "n1":
-            await cluster.coordctl("node", "transfer-leader", "n1")
+            await cluster.make_leader("n1")
         await cluster.coordctl("node", "remove", "n1")
         await cluster.until_voting("n2", "n3", "n4", "n5")
         removed = cluster.nodes["n1"].process

@@ -78,7 +78,7 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
             await cluster.add(name)
         await cluster.until_voting("n2", "n3", "n4", "n5", "n6")
         await eventually(lambda: agent_knows("n2", "n3", "n4", "n5", "n6"))
-        await cluster.coordctl("node", "transfer-leader", "n4")
+        await cluster.make_leader("n4")
         for name in ("n2", "n3"):
             await cluster.coordctl("node", "remove", name)
             await cluster.kill(name)

@@ -8,6 +8,7 @@ import coord
 from coord.daemon.local import LocalCluster
 from tests.support.cluster.coordctl import invoke_coordctl
 from tests.support.cluster.monitoring import until_page_has
+from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +23,9 @@ async def test_only_a_state_that_holds_is_a_success(tmp_path):
                     assert result.exit_code == code, f"{line}\n{result.output}"
             return result.stdout
 
-        await run("group create g --lease 20s", "group create h", "node transfer-leader n1")
+        await run("group create g --lease 20s", "group create h")
+        # Another node may win the election.
+        await eventually(lambda: run("node transfer-leader n1"), ignoring=(AssertionError,))
         await run("pause g", "resume g", "group end-wait g", "backup end-wait --yes")
         async with coord.Member("g", "a", endpoints=cluster.endpoints):
             await until_page_has(cluster.running[0], "/v1/groups/g", '"serving"')

@@ -9,7 +9,12 @@ from coord.config import parse, tables
 
 ROOT = Path(__file__).parents[2]
 READMES = [ROOT / "README.md", ROOT / "deploy/README.md", *ROOT.glob("examples/*/README.md")]
-PAGES = [*READMES, ROOT / "CHANGELOG.md", ROOT / "tools/bench/README.md", *ROOT.glob("docs/**/*.md")]
+PAGES = [
+    *READMES,
+    ROOT / "CHANGELOG.md",
+    ROOT / "tools/bench/README.md",
+    *ROOT.glob("docs/**/*.md"),
+]
 pages = pytest.mark.parametrize("page", sorted(PAGES), ids=lambda page: str(page.relative_to(ROOT)))
 
 

@@ -108,6 +108,19 @@ async def test_a_member_shows_the_settings_that_wait_for_a_restart(serving, page
         ).to_be_visible()
 
 
+async def test_a_members_progress_is_shown_once(serving, page):
+    async with serving() as port:
+        set_up_payments(port)
+        standby = member("gateway-2", progress=67566560)
+        port.api.set_status(group("payments", member("gateway-1", 0), standby))
+        port.api.responses["Explain"].verdicts[0].reason = "first: healthy, progress 675, zone a"
+        await open_dashboard(page, port)
+        row = page.get_by_role("row", name="gateway-2")
+        await expect(row).to_contain_text("zone a")
+        await expect(row).to_contain_text("progress 67,566,560")
+        assert (await row.inner_text()).count("progress") == 1
+
+
 async def test_a_group_in_failsafe_mode_shows_its_readiness_and_successors(serving, page):
     async with serving() as port:
         set_up_payments(port)

@@ -121,11 +121,24 @@ def apply_options(spec: types_pb2.GroupSpec, options: dict[str, Any]) -> bool:
     return bool(given)
 
 
-def format_settings(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
+def format_lease(group: types_pb2.Group) -> str:
+    """The setting, and the members' leases if it does not tell them."""
+    own_ms = milliseconds(group.spec.lease)
+    text = format_duration(group.spec.lease) if own_ms else "the cluster's default"
+    leases = {ms: one.lease for one in group.members if (ms := milliseconds(one.lease))}
+    if leases.keys() <= {own_ms}:
+        return text
+    listed = ", ".join(format_duration(leases[ms]) for ms in sorted(leases))
+    return f"{text} (members have {listed})"
+
+
+def format_settings(group: types_pb2.Group) -> Iterator[tuple[str, str]]:
     """The name and value of each setting, omitting those that are off or zero."""
     for setting in GROUP_SETTINGS:
-        value = getattr(spec, setting.name)
+        value = getattr(group.spec, setting.name)
         match setting.kind:
+            case SettingKind.DURATION if setting.name == "lease":
+                text = format_lease(group)
             case SettingKind.DURATION:
                 text = format_duration(value) if milliseconds(value) else ""
             case SettingKind.CHOICE:
@@ -207,7 +220,7 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield ""
         yield from format_delay_summary(group)
     yield ""
-    yield from table(["SETTING", "VALUE"], format_settings(group.spec))
+    yield from table(["SETTING", "VALUE"], format_settings(group))
 
 
 def format_min_holds(group: types_pb2.Group) -> Iterator[str]:

@@ -21,7 +21,7 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.unchanged import succeed_if_unchanged
-from coord.errors import OutcomeUnknown, after_change
+from coord.errors import CoordError, OutcomeUnknown, after_change
 from coord.wire.conditions import PLANNED_ABSENCES
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -179,7 +179,8 @@ def replace(settings: CliSettings, /, name: str, change: ChangeOptions, **addres
 def transfer_leader(settings: CliSettings, to: str, change: ChangeOptions) -> None:
     """Transfer Raft leadership to another node, e.g. before maintenance on the leader.
 
-    No group's primary changes. Without TO, any up-to-date node is chosen.
+    No group's primary changes. Without TO, any up-to-date node is chosen. If another node than TO
+    wins the election, the exit code is 1.
 
     \b
     Examples:
@@ -203,12 +204,16 @@ def transfer_leader(settings: CliSettings, to: str, change: ChangeOptions) -> No
             status = cluster.call(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
         response.header.CopyFrom(status.header)
         leader = status.header.leader
-        if leader and (leader == to or leader != old_leader):
+        if leader and (leader == to if to else leader != old_leader):
             settings.show(
                 response, lambda response: [f"{response.header.leader} is now the leader."]
             )
             return
         cluster.run(asyncio.sleep(POLL_INTERVAL_S))
+    if leader and leader != old_leader:
+        raise CoordError(
+            f"{leader} is the leader instead of {to}", next=f"coordctl node transfer-leader {to}"
+        )
     raise OutcomeUnknown(
         f"{old_leader} was asked to transfer leadership but is still the leader", next=LIST_COMMAND
     )

@@ -93,7 +93,7 @@ def status(settings: CliSettings, group: str) -> None:
     Nodes:
       ROLE     the leader decides, and followers copy its log; or why the node takes no part
       BEHIND   log entries by which the node trails the leader
-      SYNC     how long its last write to disk took
+      FSYNC    how long its last write to disk took
       JOURNAL  size of its log on disk
       FREE     free space on that disk
       STREAMS  members' open streams to the node
@@ -223,7 +223,8 @@ def format_headline(response: admin_pb2.GetStatusResponse) -> str:
 
 
 def format_nodes(all_nodes: Sequence[types_pb2.Node]) -> Iterator[str]:
-    headers = ["NODE", "ROLE", ">BEHIND", ">SYNC", ">JOURNAL", ">FREE", ">STREAMS", ">UP", "STALLS"]
+    headers = ["NODE", "ROLE", ">BEHIND", ">FSYNC", ">JOURNAL", ">FREE"]
+    headers += [">STREAMS", ">UP", "STALLS"]
     yield from table(headers, [_format_node_row(node) for node in all_nodes])
 
 

@@ -116,7 +116,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         worst_ms = wait_ms + group.spec.hold_ms
         summary.append(
             f"If {question}: {successor} would take over within {worst_ms} ms "
-            f"({left_ms + group.spec.hold_ms} ms if it happened this instant)."
+            f"({left_ms + group.spec.hold_ms} ms if it happened this instant), plus the time "
+            "that it needs to begin serving."
         )
         if group.failsafe is not None and group.failsafe.armed:
             summary.append(

@@ -598,6 +598,10 @@ class Planner:
             evidence = "the last owner came back" if first.term else "the first owner"
         elif first.request and first.request.cause in OPERATOR_CAUSES:
             cause, evidence, actor = first.request.cause, first.request.reason, first.request.actor
+        elif must_hold(group, first.vacant_cause):
+            cause, evidence = first.vacant_cause, f"the hold of {group.spec.hold_ms} ms has passed"
+            if cause == Cause.EXPIRED:
+                evidence = f"{downtime.NOT_RENEWED}; {evidence}"
         else:
             cause, evidence = free[moved[0]], "a member became eligible for the vacant slot"
         reason = Reasoning(

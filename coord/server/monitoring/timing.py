@@ -22,10 +22,10 @@ from coord.api.v1 import admin_pb2
 from coord.config.durations import format_duration
 from coord.config.lease_advice import DELAYS_PER_LEASE, advised_lease_ms
 from coord.config.schema import Config, Latencies
-from coord.config.timing import analyze_timing, describe_violation
+from coord.config.timing import Constraint, analyze_timing, describe_violation
 from coord.core.ids import NodeName
 from coord.core.leases import PPM, holder_deadline_ms
-from coord.core.warnings import ClusterCode, StatusWarning
+from coord.core.warnings import ClusterCode, Code, StatusWarning
 from coord.interfaces import Clock
 from coord.node.interface import Coordinator
 from coord.server.monitoring.renewal_delays import LatePrimary, RenewalDelays
@@ -41,6 +41,14 @@ STALLS_MIN: Final = 5
 """Stalls in ten minutes. Fewer are ignored as outliers."""
 ELECTIONS_WARNING: Final = 4
 """Unplanned elections in ten minutes that cause a warning."""
+RISKS: Final = {
+    "leader heard": "the nodes may replace a leader that is only slow",
+    "election spread": "an election may need several rounds",
+    "coordinator dies": "primaries may lose their roles if the leader fails",
+    "coordinator stalls": "primaries may lose their roles if the leader stalls",
+    "objective": "a failover may miss its objective ({check.left}, {check.right})",
+}
+"""What a violation means, by the name of each constraint that depends on a measurement."""
 DRIFT_SAMPLES_MIN: Final = 240
 """Samples needed to compare clocks. Reports arrive up to about 20 ms late, which must not be
 mistaken for drift."""
@@ -206,16 +214,14 @@ def find_violations(
 
     for check in analyze_timing(config, groups, latencies).violations:
         if not check.path.endswith(LEASE_KEYS):
-            summary = f"as measured, {describe_violation(check)}"
-            yield ClusterCode.TIMING_VIOLATED(summary, f"; {_remedy(check.path)}")
+            yield _warn(ClusterCode.TIMING_VIOLATED, check, latencies, _remedy(check.path))
     sessions = max(measured.sessions, len(coordinator.state.sessions))
     overloaded = measured.busy and sessions >= LOAD_SESSIONS_MIN
     # In an overload, one warning names the lease for all groups.
     for check in () if overloaded else analyze_timing(as_measured, groups).violations:
         if check.path.endswith(LEASE_KEYS):
             remedy = advise(check.path.removeprefix("group[").removesuffix("].lease"), delay_ms)
-            summary = f"as measured, {describe_violation(check)}"
-            yield ClusterCode.LEASE_TOO_SHORT(summary, f"; {remedy}")
+            yield _warn(ClusterCode.LEASE_TOO_SHORT, check, of_majority, remedy)
     leases = [(spec.lease_ms or timing.lease_default_ms, str(name)) for name, spec in groups]
     lease_ms, shortest = min(leases, default=(timing.lease_default_ms, ""))
     heartbeat_ms = timing.heartbeat_ms or lease_ms // 3
@@ -231,9 +237,10 @@ def find_violations(
         )
     elif heartbeat_ms + measured.ack_ms >= step_down_ms:
         yield ClusterCode.LEASE_TOO_SHORT(
-            f"as measured, heartbeat {heartbeat_ms} + ack {ceil(measured.ack_ms)} ms must be < "
-            f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles",
-            f"; {advise(shortest, max(delay_ms, measured.ack_ms))}",
+            "primaries may lose their roles",
+            f": a renewal takes up to {ceil(measured.ack_ms)} ms, and a lease of "
+            f"{format_duration(lease_ms)} leaves {step_down_ms - heartbeat_ms} ms for it; "
+            f"{advise(shortest, max(delay_ms, measured.ack_ms))}",
         )
     elif measured.late:
         worst = max(measured.late, key=lambda primary: primary.delay_ms / primary.lease_ms)
@@ -259,10 +266,23 @@ def find_violations(
         )
 
 
+def _warn(code: Code, check: Constraint, latencies: Latencies, remedy: str) -> StatusWarning:
+    """Says what can happen and what was measured. `config check` shows the arithmetic."""
+    if check.name not in RISKS:
+        return code(describe_violation(check), f"; {remedy}")
+    return code(
+        RISKS[check.name].format(check=check),
+        f": a disk write takes up to {latencies.fsync_ms} ms, a round trip "
+        f"{latencies.round_trip_ms} ms, and a node may be busy for {latencies.busy_ms} ms; "
+        f"{remedy}",
+    )
+
+
 def _remedy(path: str) -> str:
     """Group settings are changed with a command, all others in the configuration file."""
     group, _, setting = path.removeprefix("group[").partition("].")
-    return f"coordctl group set {group} --{setting} ..." if setting else f"change {path}"
+    verb = "raise" if path.startswith("timing.election") else "change"
+    return f"coordctl group set {group} --{setting} ..." if setting else f"{verb} {path}"
 
 
 def _lease_remedy(config: Config, group: str, delay_ms: float) -> str:

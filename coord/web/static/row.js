@@ -268,7 +268,8 @@ function verdict(member, explanation) {
   const found = explanation.verdicts.find((item) => item.member === member.id);
   if (!found || member.unfit) return null; // The group's warnings give the reason.
   const next = member.id === explanation.successor && html("strong", "Takes over");
-  return [next || (found.accepted && "Eligible"), html("span.dim", found.reason)];
+  const reason = found.reason.replace(/, progress \d+(?=,|$)/, ""); // `progress` has the newest.
+  return [next || (found.accepted && "Eligible"), html("span.dim", reason)];
 }
 
 function progress(group, member) {

@@ -224,6 +224,7 @@ def test_a_hold_counts_from_the_expiry_and_keeps_its_time_of_detection(cluster):
     cluster.apply(expiry)
     [reason] = plan_exactly_at(cluster, 1410)[0].reasons
     assert (reason.cause, reason.detect_ms, reason.decide_ms) == (Cause.EXPIRED, 1010, 400)
+    assert reason.evidence == "the lease was not renewed in time; the hold of 400 ms has passed"
 
 
 def test_a_delayed_handover_keeps_the_operators_reason(cluster):

@@ -59,14 +59,23 @@ def test_there_is_no_result_before_enough_samples() -> None:
 
 def test_a_slow_disk_names_the_setting_to_change(node: Any) -> None:
     [message, *_] = violations(node, sync_ms=lambda second: 300 if second % 50 == 0 else 2)
-    assert "fsync 300" in message
-    assert message.endswith("change timing.election_min")
+    assert message == (
+        "the nodes may replace a leader that is only slow: a disk write takes up to 300 ms, a "
+        "round trip 1 ms, and a node may be busy for 40 ms; raise timing.election_min"
+    )
     assert violations(node, sync_ms=lambda second: 300 if second == 50 else 2) == []
 
 
 def test_long_round_trips_and_repeated_stalls_are_reported(node: Any) -> None:
     assert "round trip 150" in violations(node, round_trip_ms=149.2)[0]
-    assert "busy 400" in violations(node, stalls=9, worst_stall_ms=400)[0]
+    assert "busy for 400 ms" in violations(node, stalls=9, worst_stall_ms=400)[0]
+
+
+def test_no_warning_is_a_formula(node: Any) -> None:
+    node.create("orders", objective_ms=4000)
+    messages = violations(node, sync_ms=900, round_trip_ms=900, ack_ms=2500)
+    assert len(set(messages)) == 6
+    assert [message for message in messages if {"<", "+"} & set(message)] == []
 
 
 def test_a_group_with_a_short_lease_is_named(node: Any) -> None:
@@ -89,7 +98,7 @@ def test_only_a_majority_of_slow_disks_calls_for_a_longer_lease(node, syncs_ms, 
 
 def test_acks_too_slow_for_the_lease_are_reported(node: Any) -> None:
     [message] = violations(node, ack_ms=2500)
-    assert "ack 2500" in message
+    assert "a renewal takes up to 2500 ms" in message
     assert "timing.lease_default" in message
 
 

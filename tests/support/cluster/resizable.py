@@ -8,6 +8,7 @@ from google.protobuf import json_format
 
 from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster, spawn
+from tools.polling import eventually
 
 TIMEOUT_S = 60
 
@@ -38,6 +39,11 @@ class ResizableCluster(LocalCluster):
         output, _ = await process.communicate()
         assert process.returncode == 0, output.decode()
         return output.decode()
+
+    async def make_leader(self, name: str) -> None:
+        """Tries again if another node wins the election."""
+        command = ("node", "transfer-leader", name)
+        await eventually(lambda: self.coordctl(*command), ignoring=(AssertionError,))
 
     async def add(self, name: str) -> None:
         peer, api, http = self.addresses[name]
