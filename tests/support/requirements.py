@@ -26,6 +26,8 @@ PROGRAMS = {
     "ip": ("ip", "iproute2"),
     "java": ("java", "default-jre-headless"),
     "mariadb": ("mariadbd", "mariadb-server"),
+    "nbdfuse": ("nbdfuse", "libnbd-bin"),
+    "nbdkit": ("nbdkit", "nbdkit"),
     "npm": ("npm", "npm"),
     "pgbouncer": ("pgbouncer", "pgbouncer"),
     "ping": ("ping", "iputils-ping"),

@@ -55,7 +55,7 @@ def test_a_closed_idle_session_is_not_counted_as_a_cut_transaction():
         close = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name='c'"
 
         def call(connection=None):
-            return send(lambda: PostgresConnection(url), connection, 0, 0)
+            return send(lambda: PostgresConnection.open(url), connection, 0, 0)
 
         served, kept = call()
         wait_for(lambda: not server.sql(close))

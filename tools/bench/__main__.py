@@ -142,8 +142,8 @@ def main() -> None:
         help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
         "For `recovery`: the faults, as named in its JSON, and `stalled`. "
         "For `starved`: percentages of the steady load. "
-        "For `callers`: its "
-        "services and events, and `throughput`. For `pools`: its databases",
+        "For `availability`: its systems and events. "
+        "For `callers`: its services and events, and `throughput`. For `pools`: its databases",
     )
     options.add_argument(
         "--lease",

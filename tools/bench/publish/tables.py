@@ -4,7 +4,16 @@ from collections.abc import Callable, Mapping, Sequence
 from string import ascii_uppercase
 from typing import Any
 
-from tools.bench.cases import callers, locks, pools, quorum, recovery, regions, starved
+from tools.bench.cases import (
+    availability,
+    callers,
+    locks,
+    pools,
+    quorum,
+    recovery,
+    regions,
+    starved,
+)
 from tools.bench.cases.cli import BASELINES
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
@@ -333,6 +342,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "defaults": lambda records: format_failovers(records, "defaults"),
     "short-leases": format_short_leases,
     "handovers": format_handovers,
+    "availability": lambda records: availability.format_table(combine(records, "availability")),
     "callers": lambda records: callers.format_events(combine(records, "callers")),
     "router-throughput": lambda records: callers.format_throughput(combine(records, "callers")),
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),

@@ -3,6 +3,7 @@
 import http.client
 import time
 from abc import ABC, abstractmethod
+from typing import Any, Self
 
 import grpc
 import psycopg
@@ -59,10 +60,15 @@ class GrpcConnection(Connection):
 
 
 class PostgresConnection(Connection):
-    def __init__(self, dsn: str, *, prepare: bool = True) -> None:
-        self._connection = psycopg.connect(dsn, connect_timeout=TIMEOUT_S)
+    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+        self._connection = connection
+
+    @classmethod
+    def open(cls, dsn: str, *, prepare: bool = True) -> Self:
+        connection = psycopg.connect(dsn, connect_timeout=TIMEOUT_S)
         if not prepare:
-            self._connection.prepare_threshold = None
+            connection.prepare_threshold = None
+        return cls(connection)
 
     def call(self, number: int, work_s: float) -> None:
         with self._connection.transaction():
@@ -81,8 +87,12 @@ class PostgresConnection(Connection):
 
 
 class MysqlConnection(Connection):
-    def __init__(self, host: str, port: int, password: str) -> None:
-        self._connection = pymysql.connect(
+    def __init__(self, connection: "pymysql.Connection[Any]") -> None:
+        self._connection = connection
+
+    @classmethod
+    def open(cls, host: str, port: int, password: str) -> Self:
+        connection = pymysql.connect(
             host=host,
             port=port,
             user="caller",
@@ -91,6 +101,7 @@ class MysqlConnection(Connection):
             read_timeout=TIMEOUT_S,
             ssl_disabled=True,
         )
+        return cls(connection)
 
     def call(self, number: int, work_s: float) -> None:
         self._connection.begin()

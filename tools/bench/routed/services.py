@@ -248,7 +248,7 @@ class Postgres(Database):
 
     def connect(self, port: int) -> Connection:
         # PgBouncer 1.18 does not support prepared statements.
-        return PostgresConnection(postgres_dsn(port), prepare=self.sessions)
+        return PostgresConnection.open(postgres_dsn(port), prepare=self.sessions)
 
     async def executed(self) -> list[int]:
         async with await psycopg.AsyncConnection.connect(self.group.dsn()) as server:
@@ -322,7 +322,7 @@ class MariaDbService(Database, CoordService):
         await self.start_router(stack, self.port)
 
     def connect(self, port: int) -> Connection:
-        return MysqlConnection(LOOPBACK, port, PASSWORD)
+        return MysqlConnection.open(LOOPBACK, port, PASSWORD)
 
     async def executed(self) -> list[int]:
         rows = self.group.query(await self.group.primary(), "SELECT number FROM shop.requests")

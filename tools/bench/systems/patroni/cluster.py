@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -37,6 +37,8 @@ EXAMPLE_CHECKS = "inter 3s fall 3 rise 2"
 SHORT_CHECKS = "inter 100ms fall 1 rise 1"
 """HAProxy accepts 1 ms, but each check makes Patroni query its server."""
 TIMEOUT_S = 180.0
+Server = tuple[str, int, int]
+"""A host, the port of PostgreSQL, and that of Patroni's REST API."""
 
 
 def install() -> None:
@@ -49,6 +51,53 @@ def install() -> None:
         arguments = ("install", "patroni[etcd3,psycopg3]")
         subprocess.run((*pip, *arguments), check=True, stdout=sys.stderr)
     base.install([Etcd])
+
+
+def build_config(
+    name: str,
+    server: Server,
+    home: Path,
+    programs: Path,
+    etcd: Sequence[str],
+    settings: Mapping[str, object],
+) -> dict[str, Any]:
+    host, port, rest_port = server
+    address, rest = f"{host}:{port}", f"{host}:{rest_port}"
+    account = {"username": "coord", "password": PASSWORD}
+    access = "all 127.0.0.1/32 scram-sha-256"
+    return {
+        "scope": "orders",
+        "name": name,
+        "restapi": {"listen": rest, "connect_address": rest},
+        "etcd3": {"hosts": etcd},
+        "bootstrap": {
+            "dcs": {**settings, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
+            "initdb": [{"encoding": "UTF8"}, "data-checksums"],
+        },
+        "postgresql": {
+            "listen": address,
+            "connect_address": address,
+            "data_dir": str(home / "data"),
+            "pgpass": str(home / "pgpass"),
+            "bin_dir": str(programs),
+            "authentication": {"superuser": account, "replication": account},
+            "pg_hba": [f"host all {access}", f"host replication {access}"],
+            "parameters": {"shared_buffers": "16MB", "unix_socket_directories": ""},
+        },
+    }
+
+
+def build_haproxy_config(listen: str, servers: Mapping[str, Server], checks: str) -> str:
+    """Return a proxy with the settings of the example that Patroni ships."""
+    lines = [
+        *("global", "maxconn 100", "listen primary", "mode tcp", "retries 2"),
+        *("timeout client 30m", "timeout server 30m", "timeout connect 4s", "timeout check 5s"),
+        *(f"bind {listen}", "option httpchk", "http-check expect status 200"),
+        f"default-server {checks} on-marked-down shutdown-sessions maxconn 100",
+    ]
+    for name, (host, port, rest_port) in servers.items():
+        lines.append(f"server {name} {host}:{port} check port {rest_port}")
+    return "\n".join([*lines, ""])
 
 
 class PatroniGroup:
@@ -102,30 +151,11 @@ class PatroniGroup:
         )
 
     def _config(self, name: str, home: Path) -> dict[str, Any]:
-        host = self.places[name].address
-        address, rest = f"{host}:{self.ports[name]}", f"{host}:{self.rest_ports[name]}"
-        account = {"username": "coord", "password": PASSWORD}
-        access = "all 127.0.0.1/32 scram-sha-256"
-        return {
-            "scope": "orders",
-            "name": name,
-            "restapi": {"listen": rest, "connect_address": rest},
-            "etcd3": {"hosts": self.cluster.endpoints},
-            "bootstrap": {
-                "dcs": {**self._settings, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
-                "initdb": [{"encoding": "UTF8"}, "data-checksums"],
-            },
-            "postgresql": {
-                "listen": address,
-                "connect_address": address,
-                "data_dir": str(home / "data"),
-                "pgpass": str(home / "pgpass"),
-                "bin_dir": str(self._programs),
-                "authentication": {"superuser": account, "replication": account},
-                "pg_hba": [f"host all {access}", f"host replication {access}"],
-                "parameters": {"shared_buffers": "16MB", "unix_socket_directories": ""},
-            },
-        }
+        etcd = self.cluster.endpoints
+        return build_config(name, self._server(name), home, self._programs, etcd, self._settings)
+
+    def _server(self, name: str) -> Server:
+        return self.places[name].address, self.ports[name], self.rest_ports[name]
 
     def dsn(self, *names: str) -> str:
         names = names or MEMBERS
@@ -164,21 +194,8 @@ class PatroniGroup:
         (await asyncio.to_thread(opener.open, url, body, TIMEOUT_S)).close()
 
     def haproxy_config(self, checks: str) -> str:
-        """Return a proxy on `free_port`, with the settings of the example that Patroni ships."""
-        lines = [
-            *("global", "maxconn 100", "listen primary", "mode tcp", "retries 2"),
-            *("timeout client 30m", "timeout server 30m", "timeout connect 4s", "timeout check 5s"),
-            *(
-                f"bind {LOOPBACK}:{self.free_port}",
-                "option httpchk",
-                "http-check expect status 200",
-            ),
-            f"default-server {checks} on-marked-down shutdown-sessions maxconn 100",
-        ]
-        for name, place in self.places.items():
-            address = f"{place.address}:{self.ports[name]}"
-            lines.append(f"server {name} {address} check port {self.rest_ports[name]}")
-        return "\n".join([*lines, ""])
+        servers = {name: self._server(name) for name in MEMBERS}
+        return build_haproxy_config(f"{LOOPBACK}:{self.free_port}", servers, checks)
 
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/postmaster.pid").read_text().split()[0])

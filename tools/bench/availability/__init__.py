@@ -1,0 +1,1 @@
+"""Whole installations on imitated hosts, for the `availability` benchmark."""

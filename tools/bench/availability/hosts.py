@@ -1,0 +1,102 @@
+"""Hosts on one switch, each with its own processes, its own /etc, and /var/lib on its own disk.
+
+The caller must be in private namespaces, whose end removes all of this.
+"""
+
+import os
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from coord.errors import Unavailable
+from tools.bench.availability.disks import Disk
+from tools.chaos.network import SUBNET, run
+
+NAMESPACES = ("--mount", "--net", "--pid", "--ipc")
+TEMPORARY = "/var/lib/tmp"
+BOOT = f"""
+mkdir -p "$1/etc" "$1/work"
+mount -t overlay none -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
+mount -o noinit_itable "$2" /var/lib
+mount -t tmpfs none /run
+mount -t tmpfs none /dev/shm
+install -d -m 1777 {TEMPORARY}
+echo ready
+sleep infinity & wait
+"""
+RESTART = 'while :; do "$@"; echo "exited with status $?"; sleep 1; done'
+DISABLED, FORWARDING = 0, 3
+"""States of a bridge's port."""
+
+
+def create_switch() -> None:
+    """Also connects this process, which runs the application."""
+    run("ip", "link", "add", "switch", "arp", "off", "up", "type", "bridge")
+    _connect("application", os.getpid(), f"{SUBNET}.100")
+
+
+def _connect(port: str, pid: int, address: str) -> None:
+    run(*f"ip link add {port} up master switch type veth peer name eth0 netns {pid}".split())
+    for command in ("link set lo up", f"address add {address}/24 dev eth0", "link set eth0 up"):
+        run("nsenter", "--net", f"--target={pid}", "ip", *command.split())
+
+
+class Host:
+    def __init__(self, number: int, folder: Path, logs: Path, stack: ExitStack) -> None:
+        self.name, self.address, self._logs = f"n{number}", f"{SUBNET}.{number}", logs
+        self.disk = Disk(folder / self.name, stack)
+        boot = ("sh", "-ec", BOOT, "sh", folder / self.name, self.disk.device)
+        parent = subprocess.Popen(
+            ("unshare", *NAMESPACES, "--kill-child", "--mount-proc", *boot), stdout=subprocess.PIPE
+        )
+        if not (parent.stdout and parent.stdout.readline()):
+            raise Unavailable(f"{self.name} did not start: the kernel needs overlayfs and ext4")
+        pid = int(subprocess.check_output(("pgrep", "--parent", str(parent.pid))))
+        stack.callback(parent.wait)
+        stack.callback(parent.kill)  # Before its disk disappears.
+        environment = (f"PATH={os.environ['PATH']}", "LANG=C.UTF-8", f"TMPDIR={TEMPORARY}")
+        self._enter = ("nsenter", *NAMESPACES, f"--target={pid}", "env", "-i", *environment)
+        _connect(self.name, pid, self.address)
+
+    def run(self, *command: str, user: str = "root", stdin: bytes = b"") -> None:
+        done = subprocess.run((*self._as(user), *command), input=stdin, capture_output=True)
+        if done.returncode:
+            raise Unavailable(f"{command[0]} failed on {self.name}: {done.stderr.decode()}")
+
+    def start(self, name: str, *command: str, user: str = "root") -> None:
+        """Start a service. As under systemd, it starts again a second after it has exited."""
+        with (self._logs / f"{self.name}-{name}.log").open("ab") as log:
+            subprocess.Popen(
+                (*self._as(user), "sh", "-c", RESTART, "sh", *command),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def write(self, path: str, content: bytes, group: str = "root", mode: int = 0o640) -> None:
+        self.run("install", "-D", "-g", group, "-m", f"{mode:o}", "/dev/stdin", path, stdin=content)
+
+    def add_user(self, user: str, *folders: str) -> None:
+        """Create the user unless it exists, and give it these folders."""
+        self.run("sh", "-c", 'id "$0" || useradd --system --user-group "$0"', user)
+        self.run("install", "-d", "-m", "700", "-o", user, "-g", user, *folders)
+
+    def _as(self, user: str) -> tuple[str, ...]:
+        return (*self._enter, "setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups")
+
+
+@contextmanager
+def disconnected(hosts: Sequence[Host]) -> Iterator[None]:
+    """The switch drops all packets from and to these hosts. Their links stay up."""
+
+    def set_ports(state: int) -> None:
+        lines = "".join(f"link set dev {host.name} state {state}\n" for host in hosts)
+        subprocess.run(("bridge", "-batch", "-"), input=lines, text=True, check=True)
+
+    set_ports(DISABLED)
+    try:
+        yield
+    finally:
+        set_ports(FORWARDING)

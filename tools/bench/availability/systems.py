@@ -1,0 +1,192 @@
+"""Installs each of the compared systems on the hosts."""
+
+import json
+import shlex
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from coord.config.certs import create_authority, issue
+from coord.deployment.connection_strings import connection_settings
+from coord.deployment.directory import load
+from coord.deployment.driver_settings import Target, driver_settings
+from coord.deployment.model import Unit
+from coord.errors import Unavailable
+from tools.bench.availability.databases import Database, MariaDb, Postgres
+from tools.bench.availability.hosts import Host
+from tools.bench.programs import ROOT
+from tools.bench.routed.connections import FAILURES
+from tools.bench.systems.etcd.install import find_newest
+from tools.bench.systems.patroni import cluster as patroni
+from tools.chaos.network import run
+from tools.harness.haproxy import HAPROXY
+from tools.harness.servers import GROUP, bin_dir
+from tools.polling import wait_for
+
+PROGRAMS = Path(sys.executable).parent
+PROXY_PORT, REST_PORT = 6432, 8008
+USER, HOME = "database", "/var/lib/database"
+"""For the servers that coord does not manage."""
+DATA, CERT, KEY = f"{HOME}/data", "/etc/database.crt", "/etc/database.key"
+POSTGRES_OPTIONS = {
+    "ssl": "on",
+    "ssl_cert_file": CERT,
+    "ssl_key_file": KEY,
+    "unix_socket_directories": HOME,
+}
+POSTGRES_ACCESS = ["local all all trust", "hostssl all,replication all all scram-sha-256"]
+POSTGRES_SQL = f"""CREATE USER {GROUP} PASSWORD '{patroni.PASSWORD}';
+CREATE DATABASE {GROUP} OWNER {GROUP};
+"""
+MARIADB_SQL = f"""CREATE DATABASE IF NOT EXISTS {GROUP};
+GRANT ALL ON {GROUP}.* TO {GROUP} IDENTIFIED BY '{patroni.PASSWORD}';
+"""
+PATRONI_SETTINGS = {
+    **patroni.DEFAULTS,
+    "failsafe_mode": True,
+    "synchronous_mode": "quorum",
+    "synchronous_mode_strict": True,
+}
+"""Commits are as durable as coord's. The default timers survive longer pauses than the tuned ones,
+and failsafe mode keeps the primary while etcd cannot write."""
+
+
+def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path) -> Database:
+    """Generate the README's installation, and start the units that `deploy` would."""
+    coordctl, directory = str(PROGRAMS / "coordctl"), folder / "shop"
+    run("env", "-C", str(folder), coordctl, "init", "shop", *(host.address for host in hosts))
+    options = (f"--database={database.kind}", f"--router={PROXY_PORT}")
+    run("env", "-C", str(directory), coordctl, "service", "add", GROUP, *options)
+    deployment = load(directory)
+    for host, planned in zip(hosts, deployment.hosts, strict=True):
+        for unit in planned.units:
+            _start_unit(host, unit)
+    password = (directory / "services" / GROUP / "app-password").read_text().strip()
+    return database(connection_settings(deployment, GROUP), password)
+
+
+def _start_unit(host: Host, unit: Unit) -> None:
+    """Use the user, folders, environment and command of its systemd files, but no sandbox."""
+    files = {file.path: file.content.decode() for file in unit.files}
+    template = ROOT / "deploy/systemd" / unit.name.replace(f"@{unit.instance}", "@")
+    drop_ins = (text for path, text in files.items() if f"/{unit.name}.d/" in path)
+    text = "\n".join([template.read_text(), *drop_ins])
+    lines = text.replace("%i", unit.instance).replace("%S", "/var/lib").splitlines()
+
+    def values(key: str) -> list[str]:
+        return [line.partition("=")[2] for line in lines if line.startswith(f"{key}=")]
+
+    user = values("User")[-1]
+    host.add_user(user, *(f"/var/lib/{name}" for name in values("StateDirectory")))
+    for file in unit.files:
+        host.write(file.path, file.content, file.group, file.mode)
+    variables = values("Environment")
+    for path in values("EnvironmentFile"):
+        variables += (
+            one for one in files.get(path.lstrip("-"), "").split("\n") if one[:1].isalpha()
+        )
+    command = values("ExecStart")[-1].replace("/opt/coord/bin", shlex.quote(str(PROGRAMS)))
+    host.start(unit.kind, "env", *variables, "sh", "-fc", f"exec {command}", user=user)
+
+
+def install_patroni(hosts: Sequence[Host], folder: Path) -> Database:
+    database, programs = _prepare(Postgres, hosts, folder, PROXY_PORT), _postgres_programs()
+    endpoints = [f"{host.address}:2379" for host in hosts]
+    servers = {host.name: (host.address, Postgres.port, REST_PORT) for host in hosts}
+    proxy = patroni.build_haproxy_config(f"*:{PROXY_PORT}", servers, patroni.EXAMPLE_CHECKS)
+    for host in hosts:
+        _start_etcd(host, hosts)
+        config = patroni.build_config(
+            host.name, servers[host.name], Path(HOME), programs, endpoints, PATRONI_SETTINGS
+        )
+        config["postgresql"] |= {"pg_hba": POSTGRES_ACCESS, "parameters": POSTGRES_OPTIONS}
+        config["postgresql"]["basebackup"] = {"checkpoint": "fast"}
+        config["bootstrap"]["post_bootstrap"] = f"{programs}/psql --file=/etc/first.sql"
+        host.write("/etc/first.sql", POSTGRES_SQL.encode(), USER)
+        host.write("/etc/patroni.json", json.dumps(config).encode(), USER)
+        host.start("patroni", f"{patroni.VENV}/bin/patroni", "/etc/patroni.json", user=USER)
+        host.write("/etc/haproxy.cfg", proxy.encode())
+        host.start("haproxy", HAPROXY, "-db", "-f", "/etc/haproxy.cfg")
+    wait_for(
+        lambda: "," in database.query("SHOW synchronous_standby_names")[0],
+        "both standbys in Patroni's quorum",
+        timeout_s=patroni.TIMEOUT_S,
+        interval_s=1,
+        ignoring=FAILURES,
+    )
+    return database
+
+
+def _start_etcd(host: Host, hosts: Sequence[Host]) -> None:
+    peers = {one.name: f"http://{one.address}:2380" for one in hosts}
+    peer, api = peers[host.name], f"http://{host.address}:2379"
+    host.start(
+        "etcd",
+        *(find_newest(), f"--name={host.name}", "--data-dir=/var/lib/etcd"),
+        *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
+        *(f"--listen-client-urls={api}", f"--advertise-client-urls={api}"),
+        f"--initial-cluster={','.join(map('='.join, peers.items()))}",
+    )
+
+
+def install_postgres(hosts: Sequence[Host], folder: Path) -> Database:
+    [host], programs = hosts, _postgres_programs()
+    database = _prepare(Postgres, hosts, folder, Postgres.port)
+    server = (f"{programs}/postgres", "-D", DATA)
+    host.run(f"{programs}/initdb", "--data-checksums", DATA, user=USER)
+    host.run(server[0], "--single", *server[1:], "postgres", user=USER, stdin=POSTGRES_SQL.encode())
+    host.write(f"{DATA}/pg_hba.conf", "\n".join(POSTGRES_ACCESS).encode(), USER)
+    options = (f"--{key}={value}" for key, value in POSTGRES_OPTIONS.items())
+    host.start("postgres", *server, f"--listen_addresses={host.address}", *options, user=USER)
+    return database
+
+
+def install_mariadb(hosts: Sequence[Host], folder: Path) -> Database:
+    [host], database = hosts, _prepare(MariaDb, hosts, folder, MariaDb.port)
+    options = ("--no-defaults", f"--datadir={DATA}", "--skip-name-resolve")
+    host.run("mariadb-install-db", *options, "--skip-test-db", user=USER)
+    host.write("/etc/first.sql", MARIADB_SQL.encode(), USER)
+    host.start(
+        "mariadb",
+        *("mariadbd", *options, f"--socket={HOME}/socket", "--init-file=/etc/first.sql"),
+        *("--character-set-server=utf8mb4", f"--ssl-cert={CERT}", f"--ssl-key={KEY}"),
+        user=USER,
+    )
+    return database
+
+
+def _prepare(database: type[Database], hosts: Sequence[Host], folder: Path, port: int) -> Database:
+    """Give another system's servers TLS, and its application the settings that coord prints."""
+    ca, addresses = create_authority(folder / "certs"), [host.address for host in hosts]
+    cert, key = issue(ca.parent, "database", kind="server", hosts=addresses)
+    for host in hosts:
+        host.add_user(USER, HOME)
+        host.write(CERT, cert.read_bytes(), USER)
+        host.write(KEY, key.read_bytes(), USER)
+    listed = [(address, port) for address in addresses]
+    target = Target(GROUP, listed, virtual=None, routed=True, pooled=False, ca=str(ca))
+    return database(driver_settings(database.kind, target), patroni.PASSWORD)
+
+
+def _postgres_programs() -> Path:
+    if (programs := bin_dir("postgres")) is None:
+        raise Unavailable("PostgreSQL's server is not installed: run ./scripts/setup")
+    return programs
+
+
+class System(NamedTuple):
+    title: str
+    hosts: int
+    install: Callable[[Sequence[Host], Path], Database]
+    """It may return before the database accepts connections."""
+
+
+SYSTEMS = {
+    "coord_postgres": System("coord, PostgreSQL", 3, partial(install_coord, Postgres)),
+    "patroni": System("Patroni", 3, install_patroni),
+    "single_postgres": System("one PostgreSQL server", 1, install_postgres),
+    "coord_mariadb": System("coord, MariaDB", 3, partial(install_coord, MariaDb)),
+    "single_mariadb": System("one MariaDB server", 1, install_mariadb),
+}
