@@ -165,7 +165,7 @@ def disk_options(seed: str, check: str = "") -> Options:
         groups=groups[:1],
         settings=replace(settings, lease_max_ms=20_000, drift_ppm=DRIFT_MAX_PPM),
         agents=0,
-        snapshot_every=1000 if check == "voter replaced" else 5,
+        snapshot_every=1000 if check in ("voter replaced", "asker lacks session") else 5,
         witnessed=check == "witness",
         upgrade=check.endswith("upgrade"),
         always_vouch=True,

@@ -243,6 +243,32 @@ def _lease_max_lowered(race: Script) -> None:
         race.sim.checker.fail("a primary continues for longer than a restored cluster waits")
 
 
+# ---- acknowledgements ----
+
+
+def _second_acknowledgement(race: Script) -> None:
+    """It is for an old heartbeat, and is the last message that the primary gets."""
+    primary = race.primary
+    race.sim.network.separate(primary.host, [node.name for node in race.sim.nodes])
+    race.run(race.session.ttl_ms / 2)
+    primary.tracker.acked(primary.clock.member_ms(), race.session.id, 1)
+
+
+def _asker_lacks_session(race: Script) -> None:
+    sim, others = race.sim, (race.leader.name, race.voter.name)
+    race.asker.log_limit = race.asker.journal.last_index
+    for member in sim.members:
+        member.crash()
+        member.start()
+    race.find_primary()
+    repair = sim.network.separate(race.primary.host, others)
+    race.run(race.session.ttl_ms / 2)
+    race.asker.log_limit = None
+    repair()
+    race.run(race.session.ttl_ms)
+    race.require_term()
+
+
 # ---- reports ----
 
 
@@ -283,6 +309,8 @@ _STEPS: dict[str, Callable[[Script], None]] = {
     "session refused": _session_refused,
     "failsafe turned on": _failsafe_turned_on,
     "lease_max lowered": _lease_max_lowered,
+    "second acknowledgement": _second_acknowledgement,
+    "asker lacks session": _asker_lacks_session,
     "taken not logged": _taken_not_logged,
     "taken not logged, all restart": partial(_taken_not_logged, restarts=True),
 }

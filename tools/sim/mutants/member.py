@@ -150,11 +150,7 @@ def lease_from_grant(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "roles", roles)
 
 
-@mutant(
-    "an ack of an unknown heartbeat is ignored",
-    faults=("slow_network", "isolate_member", "freeze_member", "kill_member"),
-    drift_ppm=1_000,
-)
+@mutant("an ack of an unknown heartbeat is ignored", disk_check="second acknowledgement")
 def unknown_ack_renews(patches: Patches) -> None:
     """An ack of an unknown heartbeat renews the lease from its arrival."""
 

@@ -177,11 +177,7 @@ def whole_batch_acked(patches: Patches) -> None:
     patches.wrap(Waiters, "_acknowledge", acknowledge)
 
 
-@mutant(
-    "a node that does not know a session asks the leader",
-    faults=("kill_node", "cut_power"),
-    brief_outages=True,
-)
+@mutant("a node that does not know a session asks the leader", disk_check="asker lacks session")
 def unknown_is_closed(patches: Patches) -> None:
     """A node reports a session that it does not know as closed, without asking the leader."""
 
