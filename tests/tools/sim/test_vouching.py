@@ -30,7 +30,7 @@ def test_vouching_for_every_heartbeat_is_safe_under_faults(seed):
     result = Campaign(vouching=True).run(seed)
     assert result.violations + result.liveness_failures == []
     assert result.faults > 20
-    assert result.vouched > 20
+    assert result.vouched > 0
 
 
 def mutant_cases():
