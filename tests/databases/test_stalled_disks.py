@@ -190,3 +190,26 @@ def test_a_reload_waits_for_the_end_of_a_stall(start):
     wait_for(lambda: not os.path.exists(f"/proc/{agent}"))
     stays_primary(a, 7)
     assert servers(a) == before
+
+
+@pytest.mark.extended
+@pytest.mark.databases("postgres")
+def test_a_strict_successor_does_not_wait_for_the_rewind_of_a_standby(make_cluster):
+    """On busy disks, the standby that has received the most is often not promotable."""
+    cluster = make_cluster(synchronous="strict")
+    a, b, c = cluster.hosts
+    c.tables["member"]["nofailover"] = True
+    cluster.settings["synchronous_count"] = 1
+    cluster.bootstrap(a, b, c)
+    wait_for(lambda: cluster.promotable() == ["db-a", "db-b"])
+    wait_for(lambda: c.value("SELECT count(*) FROM pg_replication_slots") == 2)
+    pid, agent = c.status()["pid"], a.status()["agent"]
+    sender = a.value("SELECT pid FROM pg_stat_replication WHERE application_name ~ 'db_b'")
+    os.kill(agent, signal.SIGSTOP)  # It would replace the synchronous standby.
+    os.kill(sender, signal.SIGSTOP)
+    a.sql("SET synchronous_commit = local", "INSERT INTO shop.t VALUES (1)")
+    wait_for(c.count)
+    a.crash()
+    wait_for(lambda: b.probe("primary") == 200)
+    b.insert()
+    assert (b.count(), c.status()["pid"]) == (2, pid)

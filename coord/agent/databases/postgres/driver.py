@@ -32,7 +32,11 @@ from coord.agent.databases.postgres.monitor import CYCLE_S, Context
 from coord.agent.databases.postgres.provisioning.clone import Cloner
 from coord.agent.databases.postgres.replication import eligibility
 from coord.agent.databases.postgres.replication.primary import PrimaryMonitor
-from coord.agent.databases.postgres.replication.promotion import await_promotion, exchange_wal
+from coord.agent.databases.postgres.replication.promotion import (
+    await_promotion,
+    catch_up_with_standby,
+    exchange_wal,
+)
 from coord.agent.databases.postgres.replication.resumed_primary import ResumedPrimary
 from coord.agent.databases.postgres.replication.standby import StandbyMonitor
 from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
@@ -497,6 +501,15 @@ class PostgresDriver(ServerDriver):
         # A writable server that the previous agent recorded has passed the checks.
         if state.in_recovery or succeeds:
             await self._require_promotable(role_context, state.stored, group_state)
+        if (
+            self._server.settings.synchronous_mode == SynchronousMode.STRICT
+            and isinstance(self._monitor, StandbyMonitor)
+            and not (state.needs_rewind or group_state.forced or group_state.record.slack)
+            and state.timeline == group_state.record.position.timeline
+        ):
+            state = await catch_up_with_standby(
+                self._context, self._monitor, state, group_state.record.primary
+            )
         if state.in_recovery:
             own |= state.applied  # Not `stored`, which may end inside a record.
         primary = PrimaryMonitor(self._context, role_context)

@@ -6,7 +6,7 @@ for conflicting queries, which has no limit with max_standby_streaming_delay = -
 
 import asyncio
 import logging
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 from coord.agent.databases.lineage.rules import PromotionStep
@@ -15,7 +15,12 @@ from coord.agent.databases.postgres.replication.eligibility import read_peer
 from coord.agent.databases.postgres.replication.standby import StandbyMonitor
 from coord.agent.databases.postgres.server.health import RecoveryProgress
 from coord.agent.databases.postgres.server.session import SqlSession
-from coord.agent.databases.postgres.server.state import CONFLICTS, ServerState, read_state
+from coord.agent.databases.postgres.server.state import (
+    CONFLICTS,
+    ServerState,
+    read_identifier,
+    read_state,
+)
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.replication.stalls import PROMOTION_STALL_MS
 from coord.errors import CoordError, Unavailable
@@ -65,6 +70,54 @@ async def exchange_wal(
                         await read_peer(context, tracker.addresses[member]) or History()
                     )
     return state, {member for member, has in answers.items() if has.contains(state.stored)}
+
+
+async def catch_up_with_standby(
+    context: Context, standby: StandbyMonitor, state: ServerState, last_primary: str
+) -> ServerState:
+    """Fetches the further WAL that another standby has received from the last primary, and returns
+    the new state. It has no acknowledged commit, so a failure is harmless. But that standby would
+    have to be rewound before it can confirm a commit, which can take minutes."""
+    found = await _find_standby(context, state, last_primary)
+    if found is None or found[1].stored_lsn <= state.stored_lsn:
+        return state
+    address, other = found
+    log.info("fetching WAL from %s, so that it can follow without a rewind", address)
+    await standby.follow(address)
+    state = await _receive(context, standby.session, other.stored)
+    await standby.follow("")
+    return state
+
+
+async def _find_standby(
+    context: Context, own: ServerState, last_primary: str
+) -> tuple[str, ServerState] | None:
+    """The first on the same timeline that answers. One is enough for commits."""
+    me, identifier = context.identity, context.server.require_control().data
+
+    async def read(address: str) -> tuple[str, ServerState] | None:
+        with suppress(CoordError), closing(SqlSession(context.server, address)) as session:
+            other = await read_state(session)
+            same = (other.timeline, other.history_file) == (own.timeline, own.history_file)
+            follows = same and other.in_recovery and not other.needs_rewind
+            if follows and await read_identifier(session) == identifier:
+                return address, other
+        return None
+
+    reads = [
+        asyncio.create_task(read(one.address))
+        for one in await context.group_record.client.members(me.group)
+        if one.member not in (me.id, last_primary) and one.address and one.state == "live"
+    ]
+    try:
+        with suppress(TimeoutError):
+            for answer in asyncio.as_completed(reads, timeout=scaled(QUERY_S)):
+                if found := await answer:
+                    return found
+        return None
+    finally:
+        for task in reads:
+            task.cancel()
 
 
 async def _receive(context: Context, session: SqlSession, target: History) -> ServerState:
