@@ -61,7 +61,8 @@ async def _attempt(conninfo: str) -> psycopg.AsyncConnection[Any]:
             if status == pq.PollingStatus.FAILED or pgconn.status == pq.ConnStatus.BAD:
                 raise LoginError(decode(pgconn.error_message), used_password=pgconn.used_password)
             await _ready(pgconn.socket, writing=status == pq.PollingStatus.WRITING)
-            status = pgconn.connect_poll()
+            # It reads certificates, and psycopg's method would hold the GIL meanwhile.
+            status = _libpq().PQconnectPoll(ctypes.c_void_p(pgconn.pgconn_ptr))
         _set_verbosity(pgconn, DEFAULT)
         pgconn.nonblocking = 1
         connection: psycopg.AsyncConnection[Any] = psycopg.AsyncConnection(pgconn)
@@ -86,8 +87,8 @@ def _set_verbosity(pgconn: pq.abc.PGconn, verbosity: int) -> None:
 
 
 @cache
-def _libpq() -> ctypes.PyDLL:
+def _libpq() -> ctypes.CDLL:
     """The copy that psycopg uses. A compiled module gives access to the libraries that it needs."""
     if pq.__impl__ == "python":
-        return ctypes.PyDLL(pq.misc.find_libpq_full_path())
-    return ctypes.PyDLL(sys.modules[pq.PGconn.__module__].__file__)
+        return ctypes.CDLL(pq.misc.find_libpq_full_path())
+    return ctypes.CDLL(sys.modules[pq.PGconn.__module__].__file__)
