@@ -68,7 +68,7 @@ DIRECTED_SHARE = 0.4
 """The fraction of a `--failsafe` campaign's runs that are one of `DIRECTED_RUNS`."""
 TROUBLE_EVERY_LEASES = 0.5
 """Most of these attempts find that no further node may be troubled."""
-DISK_CHECKS = {**SLOW_DISKS, **RACES, **OPERATIONS}
+DISK_CHECKS: dict[str, Callable[["Simulation"], list[str]]] = {**SLOW_DISKS, **RACES, **OPERATIONS}
 
 
 @dataclass(slots=True)
