@@ -27,13 +27,15 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.engine.bootstrap import read_origin
+from coord.engine.storage.files import replace_file
+from coord.engine.transport.peers import Verdict
 from coord.errors import StorageError
 from coord.interfaces import Disk
+from coord.node.threads import Worker
 from coord.store.v1 import peer_pb2
 
 FILE_NAME = "admission"
 """In the data directory. The name is part of the storage format."""
-TEMPORARY_NAME = "admission.new"
 
 
 class JoinGuard:
@@ -47,6 +49,10 @@ class JoinGuard:
         self._disk = disk
         self._origin = read_origin(disk)
         self._incarnations: dict[str, str] = {}
+        """Only those that are on disk."""
+        self.thread: Worker | None = None
+        """Set it once the node is admitted. Until then its loop keeps no lease, and may write."""
+        self._storing: asyncio.Future[str | None] | None = None
         self._connected: set[NodeName] = set()
         self.joins = joins
         """This node was added after the cluster was bootstrapped."""
@@ -108,8 +114,8 @@ class JoinGuard:
         self.roster = state.roster if state.roster.epoch else initial_roster()
         return True
 
-    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
-        """Returns a reason to refuse the peer, or None. Stores a new peer's incarnation first."""
+    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> Verdict:
+        """Stores a new peer's incarnation before it accepts that peer."""
         if hello.origin and self.origin not in (b"", hello.origin):
             return (
                 f"node '{peer}' is new and its initial state differs from that of the others: "
@@ -135,13 +141,12 @@ class JoinGuard:
         if expected is None and self._log_roster_index:
             return None  # The configuration that assigns this name may not be committed.
         if expected is None:
-            self._incarnations[key] = incarnation
-            try:
-                self._write()
-            except StorageError as error:
-                del self._incarnations[key]  # A restart would lose what is not on disk.
-                return f"could not store the peer's incarnation: {error.message}"
-        elif expected != incarnation:
+            if self.thread is None:
+                return self._store(key, incarnation)
+            if self._storing is None or self._storing.done():
+                self._storing = self.thread.call(lambda: self._store(key, incarnation))
+            return self._storing
+        if expected != incarnation:
             return (
                 f"node '{peer}' ran with another data directory before. If its disk was emptied or "
                 f"replaced, it has lost its Raft vote and log and must not rejoin: restore its old "
@@ -163,24 +168,29 @@ class JoinGuard:
 
     def _admit(self) -> None:
         self.admitted.set()
-        self._write()
+        self._write(self._incarnations)
 
-    def _write(self) -> None:
+    def _store(self, key: str, incarnation: str) -> str | None:
+        """Returns the cause of a failure."""
+        incarnations = self._incarnations | {key: incarnation}
+        try:
+            self._write(incarnations)
+        except StorageError as error:
+            return f"could not store the peer's incarnation: {error.message}"
+        self._incarnations = incarnations
+        return None
+
+    def _write(self, incarnations: dict[str, str]) -> None:
         """Replaces the file atomically and durably. Raises StorageError."""
         content: dict[str, object] = {
-            "peers": self._incarnations,
+            "peers": incarnations,
             "admitted": self.admitted.is_set(),
             "joins": self.joins,
             "others": sorted(self.others),
         }
         content["digest"] = _digest(content)
         try:
-            if TEMPORARY_NAME in self._disk.names():
-                self._disk.remove(TEMPORARY_NAME)
-            self._disk.append(TEMPORARY_NAME, json.dumps(content, indent=1).encode())
-            self._disk.sync(TEMPORARY_NAME)
-            self._disk.rename(TEMPORARY_NAME, FILE_NAME)
-            self._disk.sync_names()
+            replace_file(self._disk, FILE_NAME, json.dumps(content, indent=1).encode())
         except OSError as error:
             raise StorageError(
                 f"the file '{FILE_NAME}' in the data directory cannot be written: {error}. "

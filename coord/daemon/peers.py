@@ -14,7 +14,7 @@ from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
-from coord.engine.transport.peers import PeerLinks
+from coord.engine.transport.peers import PeerLinks, Verdict
 from coord.node.replica import check_feature_level
 from coord.server.rpc.auth import Authorizer
 from coord.store.v1 import peer_pb2
@@ -70,7 +70,7 @@ class Peers:
         )
         """The handshake message that this node sends on each new connection."""
 
-    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
+    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> Verdict:
         """See `JoinGuard.check_peer`."""
         self._initial_roster = None  # The guard may learn the peer's incarnation.
         return self._guard.check_peer(peer, hello)

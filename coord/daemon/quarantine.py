@@ -6,6 +6,8 @@ contradicted entries. All findings use one marker file, which earlier releases o
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
 from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import MARKER, NO_DOWNGRADE
@@ -13,6 +15,7 @@ from coord.errors import ConfigError, CoordError
 from coord.interfaces import Disk
 from coord.node.coordinator import Coordinator
 from coord.node.state_check import StateDiverged
+from coord.node.threads import Worker
 
 log = logging.getLogger("coord.daemon")
 
@@ -24,23 +27,41 @@ LAST_REPORT_S = 0.1
 """How long the connections stay open for the report that tells the peers of the finding."""
 
 
-async def run_until_finding(coordinator: Coordinator, disk: Disk) -> None:
+@dataclass(frozen=True, slots=True)
+class Markers:
+    """Writes the marker of a running node that must stop."""
+
+    disk: Disk
+    thread: Worker
+    close_ports: Callable[[], Awaitable[None]]
+
+    async def store(self, reason: str, marker: str = MARKER) -> bool:
+        """As `quarantine`. The node does not go on answering while it waits for a slow disk."""
+        stored = self.thread.call(lambda: quarantine(self.disk, reason, marker))
+        await asyncio.sleep(LAST_REPORT_S)
+        if not stored.done():
+            await self.close_ports()
+        return await stored
+
+
+async def run_until_finding(coordinator: Coordinator, markers: Markers) -> None:
     """Runs the coordinator. If a fatal finding stops it, stores that here and on its peers."""
-    coordinator.state_check.load_findings(disk)
+    coordinator.state_check.load_findings(markers.disk, markers.thread)
     try:
         await coordinator.run()
     except FINDINGS as error:
-        is_stored = store_finding(disk, error)
         coordinator.state_check.announce(error)
-        await asyncio.sleep(LAST_REPORT_S)
-        if not is_stored:  # Only the exit code can prevent a restart now.
-            raise ConfigError(error.message) from error
+        if not await markers.store(_describe(error)):
+            raise ConfigError(error.message) from error  # Its exit code prevents a restart.
         raise
 
 
 def store_finding(disk: Disk, error: CoordError) -> bool:
-    prefix = "" if isinstance(error, StateDiverged) else LOG_FINDING
-    return quarantine(disk, prefix + error.message)
+    return quarantine(disk, _describe(error))
+
+
+def _describe(error: CoordError) -> str:
+    return ("" if isinstance(error, StateDiverged) else LOG_FINDING) + error.message
 
 
 def quarantine(disk: Disk, reason: str, marker: str = MARKER) -> bool:

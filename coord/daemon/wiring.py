@@ -24,7 +24,7 @@ from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
 from coord.daemon.listen import Binding, choose_bindings
 from coord.daemon.peers import Peers
-from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine, run_until_finding
+from coord.daemon.quarantine import REMOVED_MARKER, Markers, check_quarantine, run_until_finding
 from coord.daemon.startup import retry_while_unavailable, wait_for_certificates
 from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.disk_health import SPACE_CHECK_S
@@ -38,7 +38,7 @@ from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
-from coord.node.threads import DiskHangs
+from coord.node.threads import DiskHangs, Worker, stop_threads
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.grpcio_limits import warn_about_missing_limits
@@ -99,6 +99,7 @@ class _Parts:
     bindings: dict[str, Binding]
     peers: Peers
     stack: AsyncExitStack
+    """Closes the ports."""
     transport: PeerLinks | None = None
     config_monitor: ConfigMonitor | None = None
     acks: AckLatency | None = None
@@ -143,17 +144,17 @@ async def start_node(
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
         is_new = not guard.admitted.is_set()
         peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
-        parts = _Parts(config, clock, rng, disk, authorizer, credentials, bindings, peers, stack)
+        thread = Worker("records")
+        stack.callback(stop_threads, thread)
+        ports = await stack.enter_async_context(AsyncExitStack())
+        markers = Markers(disk, thread, ports.aclose)
+        parts = _Parts(config, clock, rng, disk, authorizer, credentials, bindings, peers, ports)
         coordinator, replica, engine = _create_coordinator(parts)
-        removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        removed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
         def on_removed(reason: str) -> None:
             if not removed.done():
-                advice = (
-                    f"{reason}. Disable its service: it does not start with this directory again"
-                )
-                quarantine(disk, advice, REMOVED_MARKER)
-                removed.set_exception(ConfigError(f"node {name} cannot continue: {advice}"))
+                removed.set_result(reason)
 
         with _late_bind_errors():
             await _connect_peers(parts, coordinator, on_removed)
@@ -172,6 +173,7 @@ async def start_node(
 
         async def run() -> None:
             await wait_for_other_nodes(coordinator, guard)
+            guard.thread = thread
             if guard.joins:
                 engine.join()
             with gc_disabled():
@@ -185,9 +187,9 @@ async def start_node(
             log.info(
                 "taking part in the cluster", extra={"node": name, "applied": replica.state.applied}
             )
-            await run_until_finding(coordinator, disk)
+            await run_until_finding(coordinator, markers)
 
-        running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run))
+        running = asyncio.create_task(_run_until_removed(name, removed, markers, run))
         stack.push_async_callback(_stop_coordinator, running, coordinator)
         return RunningNode(
             node_config.name, coordinator, server, http, bindings, running, reload, stack.pop_all()
@@ -300,13 +302,23 @@ async def _open_ports(parts: _Parts, coordinator: Coordinator) -> tuple[ApiServe
 
 
 async def _run_until_removed(
-    removed: asyncio.Future[None], run: Callable[[], Coroutine[None, None, None]]
+    name: str,
+    removed: asyncio.Future[str],
+    markers: Markers,
+    run: Callable[[], Coroutine[None, None, None]],
 ) -> None:
     """Runs `run`, and cancels it at any stage if this node is removed from the cluster."""
     running = asyncio.get_running_loop().create_task(run())
     try:
         await asyncio.wait({running, removed}, return_when=asyncio.FIRST_COMPLETED)
-        await (removed if removed.done() else running)
+        if not removed.done():
+            return await running
+        running.cancel()
+        advice = (
+            f"{removed.result()}. Disable its service: it does not start with this directory again"
+        )
+        await markers.store(advice, REMOVED_MARKER)
+        raise ConfigError(f"node {name} cannot continue: {advice}")
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)

@@ -9,12 +9,14 @@ A rollback also ends when the node is given its original disk.
 
 import logging
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from google.protobuf.message import DecodeError
 
 from coord.core.nodes import Roster
 from coord.engine.storage.files import replace_file
 from coord.interfaces import Disk
+from coord.node.threads import Worker
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")
@@ -46,8 +48,12 @@ def find_rollback(
 class FatalFindings:
     """The fatal findings that this node knows of. Without a disk they are kept only in memory."""
 
-    def __init__(self, disk: Disk | None = None) -> None:
+    def __init__(self, disk: Disk | None = None, thread: Worker | None = None) -> None:
+        """With `thread`, no update waits for the disk. A finding counts before it is stored."""
         self._disk = disk
+        self._thread = thread
+        self._is_queued = False
+        """A write has yet to begin, and will store the findings of that moment."""
         self.by_node = {finding.node: finding for finding in self._read()}
         self._stored = dict(self.by_node)
 
@@ -65,8 +71,13 @@ class FatalFindings:
             if is_fatal(finding) and not _has_ended(finding, latest.get(finding.node), roster):
                 current.setdefault(finding.node, finding)
         self.by_node = current
-        if self._disk is not None and current != self._stored:
+        if self._disk is None or current == self._stored or self._is_queued:
+            return
+        if self._thread is None:
             self._write(self._disk)
+        else:
+            self._is_queued = True
+            self._thread.call(partial(self._write, self._disk))
 
     def _read(self) -> Sequence[peer_pb2.Divergence]:
         if self._disk is None or NAME not in self._disk.names():
@@ -82,13 +93,15 @@ class FatalFindings:
 
     def _write(self, disk: Disk) -> None:
         """After a failure, the next update tries again."""
-        data = peer_pb2.NodeReport(divergences=self.by_node.values()).SerializeToString()
+        self._is_queued = False
+        findings = self.by_node
+        data = peer_pb2.NodeReport(divergences=findings.values()).SerializeToString()
         try:
             replace_file(disk, NAME, data)
         except OSError as error:
             log.error(f"the file '{NAME}' cannot be written", extra={"why": str(error)})
         else:
-            self._stored = dict(self.by_node)
+            self._stored = findings
 
 
 def _has_ended(

@@ -87,9 +87,9 @@ class StateCheck:
         self._wake = asyncio.Event()
         self._requested = False
 
-    def load_findings(self, disk: Disk) -> None:
+    def load_findings(self, disk: Disk, thread: Worker | None = None) -> None:
         """Reads the fatal findings from this disk, and stores later ones there."""
-        self._fatal = FatalFindings(disk)
+        self._fatal = FatalFindings(disk, thread)
         self._findings = dict(self._fatal.by_node)
 
     def on_report(self, report: peer_pb2.NodeReport) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from coord.core.nodes import Node, Roster, initial_roster
 from coord.core.state import State
-from coord.daemon.join_guard import FILE_NAME, TEMPORARY_NAME, JoinGuard
+from coord.daemon.join_guard import FILE_NAME, JoinGuard
 from coord.engine.bootstrap import ORIGIN
 from coord.errors import StorageError
 from coord.store.v1.peer_pb2 import Hello
@@ -26,7 +26,7 @@ def guard_on(disk, **options):
 @pytest.mark.parametrize("seed", range(5))
 def test_the_file_has_the_format_of_every_release_and_survives_a_power_cut(seed):
     disk = MemoryDisk()
-    disk.append(TEMPORARY_NAME, b"left over")
+    disk.append(f"{FILE_NAME}.new", b"left over")
     assert guard_on(disk).check_peer("n2", Hello(incarnation=b"\x01")) is None
     disk.crash(SimRandomSource(str(seed)))
     content = {"admitted": True, "joins": False, "others": ["n2"], "peers": {"n2": "01"}}

@@ -2,15 +2,17 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from coord.core.nodes import initial_roster
-from coord.daemon.quarantine import check_quarantine, run_until_finding
+from coord.daemon.quarantine import Markers, check_quarantine, run_until_finding
 from coord.engine.interface import Contradiction, RolledBack
 from coord.errors import ConfigError
 from coord.node.findings import NAME, FatalFindings, find_rollback
 from coord.node.state_check import StateCheck, StateDiverged
+from coord.node.threads import Worker, stop_threads
 from coord.store.v1.peer_pb2 import Divergence, NodeReport
 from tests.support.randomness import SeededRandom
 from tools.sim.env.disk import MemoryDisk
@@ -74,14 +76,18 @@ def test_a_node_must_restart_with_all_that_it_applied(report, found):
     assert find_rollback(before, report) == (finding("rolled_back") if found else None)
 
 
-def coordinator_of_n3(kind):
+async def run_n3(kind, disk):
     """Its only peer reports a finding about it."""
     reports = [n3(), NodeReport(node="n1", divergences=[finding(kind)])]
     cluster = SimpleNamespace(name="n3", roster=THREE, leading=False, nodes=lambda: reports)
     check = StateCheck(cluster, None, add_checkpoint=list, send_report=list)
     for report in reports:
         check.on_report(report)
-    return SimpleNamespace(state_check=check, run=check.run)
+    markers = Markers(disk, Worker("test"), AsyncMock())
+    try:
+        await run_until_finding(SimpleNamespace(state_check=check, run=check.run), markers)
+    finally:
+        stop_threads(markers.thread)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +97,7 @@ def coordinator_of_n3(kind):
 async def test_a_node_stops_for_good_when_a_peer_has_a_finding_about_it(kind, error):
     disk = MemoryDisk()
     with pytest.raises(error):
-        await run_until_finding(coordinator_of_n3(kind), disk)
+        await run_n3(kind, disk)
     disk.crash(SeededRandom(1))
     with pytest.raises(ConfigError, match="coordctl node replace n3"):
         check_quarantine(disk)
@@ -101,4 +107,4 @@ async def test_a_finding_that_cannot_be_stored_prevents_the_automatic_restart():
     disk = MemoryDisk()
     disk.failing = {"append"}
     with pytest.raises(ConfigError, match="rolled back"):
-        await run_until_finding(coordinator_of_n3("rolled_back"), disk)
+        await run_n3("rolled_back", disk)

@@ -63,7 +63,9 @@ _REMOVED = (
 
 MessageHandler = Callable[[NodeName, peer_pb2.Envelope], None]
 PeerHandler = Callable[[NodeName], None]
-HelloCheck = Callable[[NodeName, peer_pb2.Hello], str | None]
+Verdict = str | asyncio.Future[str | None] | None
+"""A reason to refuse a peer, or None. If a future ends without a reason, the check is repeated."""
+HelloCheck = Callable[[NodeName, peer_pb2.Hello], Verdict]
 
 
 class PeerLinks:
@@ -346,10 +348,12 @@ class PeerLinks:
 
     # ---- handshake ----
 
-    def _handle_hello(self, link: Link, hello: peer_pb2.Hello) -> None:
+    def _handle_hello(self, link: Link, hello: peer_pb2.Hello, failure: str | None = None) -> None:
         peer = NodeName(hello.node)
-        reason = self._why_refuse(link, peer, hello)
-        if reason is not None:
+        reason = failure or self._why_refuse(link, peer, hello)
+        if isinstance(reason, asyncio.Future):
+            self._spawn(self._resume_hello(link, hello, reason))
+        elif reason is not None:
             self._warn("refused a node", peer, reason)
             # A stranger that uses a node's name says nothing about that node.
             is_peer = hello.cluster_id == self._hello.cluster_id and self._is_certified(link, peer)
@@ -366,7 +370,14 @@ class PeerLinks:
                 link.ping()
                 self._establish(link, peer)
 
-    def _why_refuse(self, link: Link, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
+    async def _resume_hello(
+        self, link: Link, hello: peer_pb2.Hello, verdict: asyncio.Future[str | None]
+    ) -> None:
+        await asyncio.wait((verdict, link.established), return_when=asyncio.FIRST_COMPLETED)
+        if link.peer is None and not link.established.done():
+            self._handle_hello(link, hello, verdict.result())
+
+    def _why_refuse(self, link: Link, peer: NodeName, hello: peer_pb2.Hello) -> Verdict:
         """The reason to refuse this hello, worded for the other side's log; None: accept it."""
         own = self._hello
         if hello.cluster_id != own.cluster_id:

@@ -1,5 +1,7 @@
 """What a node reports about the peers that it refuses, and those that refuse it."""
 
+import asyncio
+
 import pytest
 
 from coord.config.certs import create_authority
@@ -67,3 +69,20 @@ async def test_both_sides_report_a_certificate_of_an_unknown_ca(tmp_path):
     async with running(one, two):
         await until(lambda: "the CA file of n1" in report_of(one).refused[N2])
         await until(lambda: "that n1 has its CA" in report_of(two).refused_by[N1])
+
+
+@pytest.mark.parametrize("failure", [None, "the disk is full"])
+async def test_a_handshake_waits_for_a_later_verdict(failure):
+    table, verdict, asked = address_table(N1, N2), asyncio.Future(), []
+
+    def check(peer, _):
+        asked.append(peer)
+        return verdict if failure or not verdict.done() else None
+
+    one, two = Node(N1, table, on_hello=check), Node(N2, table)
+    async with running(one, two):
+        await until(lambda: asked)
+        assert (one.links.connected, report_of(one)) == ({}, NodeReport())
+        verdict.set_result(failure)
+        await until(lambda: one.links.connected or report_of(two).refused_by)
+        assert report_of(two).refused_by.get(N1) == failure

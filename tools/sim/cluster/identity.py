@@ -96,4 +96,6 @@ class SimIdentity:
         self.join_guard.update_roster(state, Roster)
         if hello.incarnation in state.roster.removed:
             return "it was removed from the cluster"
-        return self.join_guard.check_peer(NodeName(hello.node), hello)
+        reason = self.join_guard.check_peer(NodeName(hello.node), hello)
+        assert isinstance(reason, str | None), "the guard has no thread"
+        return reason
