@@ -406,6 +406,22 @@ func TestTheLastUsableTokenIsSent(t *testing.T) {
 	}
 }
 
+func TestAFileThatHangsDelaysNoConnection(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	os.WriteFile(file, []byte("old"), 0o600)
+	n, client := setUp(t, Config{TokenFile: file})
+	expect(t, exec.Command("mkfifo", file+".new").Run(), nil)
+	pipe, err := os.OpenFile(file+".new", os.O_RDWR, 0) // Reading hangs until this is closed.
+	expect(t, cmp.Or(err, os.Rename(file+".new", file)), nil)
+	defer pipe.Close()
+	defer os.Remove(file)
+	expect(t, client.Run(t.Context(), member, failingJob), errJob)
+	expect(t, client.WithLock(t.Context(), Lock{Name: "g"}, failingJob), errJob)
+	if got := n.token.Load(); got != "Bearer old" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestBadConfigurationsNameTheirRemedy(t *testing.T) {
 	one := []string{"node.invalid:1"}
 	for want, config := range map[string]Config{

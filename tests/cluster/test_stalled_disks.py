@@ -3,8 +3,9 @@
 import asyncio
 import signal
 import ssl
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from math import inf
+from time import monotonic
 from types import SimpleNamespace
 
 import aiohttp
@@ -14,15 +15,22 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
+import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
 from coord.cli.main import cli
 from coord.client.transport.channel import Tls
 from coord.config.certs import create_authority, issue
+from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import NO_PROXY, LocalCluster
 from coord.deployment.rollout.gate import HealthGate
+from tests.support import go
 from tests.support.client.programs import Programs
+from tests.support.cluster import failsafe
 from tests.support.cluster.disks import Disks
+from tests.support.ports import free_port
+from tests.support.releases.installations import reaches_level, restart_node, run_from
 from tests.support.releases.recordings import RELEASES
+from tests.support.router import RouterProcess, post, until_answers
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -69,15 +77,15 @@ asyncio.run(main())
 
 
 class Site:
-    """Three nodes with DNS ports, and the ways to ask them."""
+    """Nodes with DNS ports, and the ways to ask them."""
 
-    def __init__(self, folder, tls):
+    def __init__(self, folder, tls, nodes=3, groups=""):
         self.disks = Disks(folder / "disks")
         self.tls_files, self.credentials, self.https = (), None, None
         if tls:
             ca = create_authority(folder / "certs")
-            for name in ("n1", "n2", "n3"):
-                issue(folder / "certs", name, hosts=["127.0.0.1"])
+            for number in range(1, nodes + 1):
+                issue(folder / "certs", f"n{number}", hosts=["127.0.0.1"])
             cert, key = issue(folder / "certs", "otto", kind="client")
             self.tls_files = (ca, cert, key)
             self.credentials = Tls(ca=ca, cert=cert, key=key).credentials()
@@ -85,12 +93,13 @@ class Site:
             self.https.load_cert_chain(cert, key)
         self.cluster = cluster = LocalCluster(
             folder,
-            settings=GROUPS,
-            places=[self.disks.place] * 3,
+            nodes=nodes,
+            settings=GROUPS + groups,
+            places=[self.disks.place] * nodes,
             security=SECURITY if tls else "insecure = true",
             credentials=self.credentials,
         )
-        self.dns_ports = dict(zip(cluster.nodes, cluster.spare_ports, strict=False))
+        self.dns_ports = {name: free_port() for name in cluster.nodes}
         config = cluster.config.read_text()
         for name, port in self.dns_ports.items():
             config = config.replace(f'"{name}"\n', f'"{name}"\ndns = "127.0.0.1:{port}"\n')
@@ -192,6 +201,63 @@ async def test_roles_outlast_a_stall_of_all_disks_in_which_the_leader_dies(tmp_p
             await asyncio.sleep(LEASE_S + 1)  # The new leader finds only old renewals in its log.
             assert not earlier_watch.done()
         assert "3 of" in (await site.coordctl("status"))[1]
+
+
+@pytest.mark.extended
+@pytest.mark.needs("go", "haproxy")
+@pytest.mark.parametrize("variant", ["five_nodes_with_tls", "upgraded"])
+async def test_members_of_each_kind_and_their_callers_outlast_a_long_stall(tmp_path, variant):
+    service, upgraded = go.build("examples/service", tmp_path / "service"), variant == "upgraded"
+    groups = failsafe.group(lease="3s") + '[[group]]\nname = "go"\n[[group]]\nname = "late"\n'
+    site = Site(tmp_path, tls=not upgraded, nodes=3 if upgraded else 5, groups=groups)
+    cluster, files = site.cluster, dict(zip(("ca", "cert", "key"), site.tls_files, strict=False))
+    variables = {f"COORD_{name.upper()}": str(file) for name, file in files.items()}
+    access = {"endpoints": cluster.endpoints, "tls": Tls(**files) if files else None}
+    for node in cluster.nodes.values() if upgraded else ():
+        node.place = run_from(RELEASE_0_4.installed)
+
+    async with cluster, AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+
+        async def add_router(*options):
+            own = variables | site.disks.variables
+            router = RouterProcess(cluster, free_port(), *options, group="go", variables=own)
+            await until_answers((await enter(router)).port, "a")
+            return router
+
+        programs = stack.enter_context(Programs(tmp_path / "disks", cluster.endpoints))
+        in_go = programs.start("go", "a", f"127.0.0.1:{free_port()}", python=service, **variables)
+        routers = [await add_router(), await add_router("--to", "owners")]
+        await enter(holding(site, PYTHONPATH=str(RELEASE_0_4.installed)))
+        in_failsafe = await enter(coord.Member("payments", "a", **access))
+        term = (await in_failsafe.until_primary()).term
+        await enter(coord.Member("payments", "b", **access))
+        if upgraded:
+            for name in cluster.nodes:
+                await restart_node(cluster, name, site.disks.place)
+            await reaches_level(cluster, FEATURE_LEVEL)
+        await failsafe.until_ready(cluster, successors=2)
+        leader = await cluster.leader()
+        lock = await enter(coord.lock("late", **access))
+        await asyncio.sleep(1.8)  # The lock is renewed every second.
+
+        async def check_for(seconds):
+            end_s = monotonic() + seconds  # Nodes vouch for at most `lease_max`.
+            while monotonic() < end_s:
+                await asyncio.sleep(1)
+                await site.check_routing()
+                assert {await post(router.port) for router in routers} == {"a"}
+                assert (in_failsafe.term(), lock.is_held()) == (term, True)
+                assert "stopping the work" not in in_go.output()
+
+        site.disks.delay_syncs(inf)
+        await check_for(2)
+        await cluster.kill(leader)
+        await check_for(28)
+        routers.append(await add_router())
+        site.disks.delay_syncs(0)
+        await cluster.leader()
+        await check_for(LEASE_S + 1)
 
 
 @pytest.mark.extended
