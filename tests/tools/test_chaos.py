@@ -177,6 +177,7 @@ def test_faults_are_selected_by_name_pattern_and_target():
     assert json.loads(done.stdout) == {
         "nodes": ["killed"],
         "minority": [],
+        "storage": [],
         "members": [],
         "agents": ["guardian frozen", "guardian killed"],
         "failsafe": [],

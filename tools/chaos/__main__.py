@@ -17,6 +17,9 @@ nodes is healthy, unless this machine was starved at the time. To test that, the
 faults of the largest minority of nodes: freezes, slow, hung and full disks, and slow links. With
 --minority, the run has only these, and a starved machine is no excuse.
 
+Next, the disks of all nodes hang or slow down together. With --only storage, that lasts for up to
+30 s each time, and the bystanders must keep their terms through it.
+
 For the last quarter of the run, both groups are in failsafe mode. They get outages of all nodes,
 alone and with a cut, a killed or a frozen member, and are cut off from the nodes. The run checks
 that primaries never overlap and that the groups recover. With --failsafe, it also checks that each
@@ -75,8 +78,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, minority, members, agents, failsafe) or a kind (disks, clocks); repeat the option "
-        "or separate with commas",
+        "(nodes, minority, storage, members, agents, failsafe) or a kind (disks, clocks); repeat "
+        "the option or separate with commas",
     )
     parser.add_argument(
         "--skip",

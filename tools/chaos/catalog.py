@@ -8,13 +8,14 @@ from tools.chaos import minority_faults
 from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
 from tools.chaos.failsafe_faults import FAILSAFE_FAULTS
 from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS
-from tools.chaos.minority_faults import MINORITY_FAULTS
+from tools.chaos.minority_faults import MINORITY_FAULTS, STORAGE_FAULTS
 
 AnyFault = Callable[..., Any]
 """A `FailsafeFault` for the target "failsafe", and otherwise a `Fault`."""
 TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "nodes": NODE_FAULTS,
     "minority": MINORITY_FAULTS,
+    "storage": STORAGE_FAULTS,
     "members": MEMBER_FAULTS,
     "agents": AGENT_FAULTS,
     "failsafe": FAILSAFE_FAULTS,

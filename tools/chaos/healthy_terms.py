@@ -21,6 +21,8 @@ class Trouble(NamedTuple):
     nodes: tuple[str, ...]
     fault: str
     span: Span
+    excuses: bool = True
+    """Whether a term may be lost if a majority has it."""
 
 
 class LostTerm(NamedTuple):
@@ -58,7 +60,7 @@ class TermCheck:
         return samples * SAMPLE_NS / 1e9
 
     def applies(self, at_ns: int) -> bool:
-        troubled = {node for trouble in self._recent(at_ns) for node in trouble.nodes}
+        troubled = {node for one in self._recent(at_ns) if one.excuses for node in one.nodes}
         return 2 * len(troubled) < self.nodes and not self._is_starved(at_ns)
 
     def _lease_before(self, at_ns: int) -> Span:

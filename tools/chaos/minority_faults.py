@@ -1,4 +1,4 @@
-"""Faults that a minority of nodes has at the same time, for longer than a lease.
+"""Faults that several nodes have at the same time, for longer than a lease.
 
 The nodes stay alive and connected, which is harder to detect than a crash. A disk or link that
 slows down gradually causes no timeout that would replace the leader.
@@ -117,4 +117,6 @@ MINORITY_FAULTS: dict[str, Fault] = {
     "minority links slow": link_slowing,
     "minority links narrow": link_narrow,
 }
-NEED_DISKS = tuple(name for name in MINORITY_FAULTS if "disks" in name)
+STORAGE_FAULTS: dict[str, Fault] = {"all disks hung": disk_hung, "all disks slow": disk_slowing}
+"""All nodes have these at the same time."""
+NEED_DISKS = tuple(name for name in MINORITY_FAULTS | STORAGE_FAULTS if "disks" in name)

@@ -1,9 +1,9 @@
 """Inject faults and evaluate the run.
 
 Faults affect at the same time as many nodes as the cluster tolerates, one member and one agent's
-host. The nodes first get the faults of a minority, and then all others. The faults of failsafe mode
-follow, one at a time. `__main__` runs this module in private namespaces and passes its options as
-one JSON argument.
+host. The nodes first get the faults of a minority, then those of all disks, and then all others.
+The faults of failsafe mode follow, one at a time. `__main__` runs this module in private namespaces
+and passes its options as one JSON argument.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from itertools import cycle
 from pathlib import Path
 
 from coord.errors import CoordError
@@ -54,6 +55,10 @@ MINORITY_SHARE = 0.45
 """The part of the nodes' time for the faults of a minority: in three minutes, one of each."""
 MINORITY_LEASES, STRICT_MINORITY_LEASES = (1.4, 1.6), (0.5, 5.0)
 """The duration of such a fault in the bystanders' leases, without and with --minority."""
+LONG_STORAGE_LEASES = (0.5, 7.5)
+"""The same for a fault of all disks, in a run that has no other faults."""
+STORAGE_SHARE = 0.18
+"""The part of the nodes' remaining time for the faults of all disks."""
 
 
 @dataclass(slots=True)
@@ -169,6 +174,23 @@ class Campaign:
                 # A lease that runs out during the next fault then began after this one.
                 await asyncio.sleep(lease_s / 3)
 
+    async def inject_in_storage(
+        self, faults: Mapping[str, Fault], until_s: float, rng: random.Random, *, alone: bool
+    ) -> None:
+        """Each fault hits all nodes. If the run has these `alone`, none excuses a lost term."""
+        lease_s = self.testbed.bystander_lease_ms / 1000
+        for fault_name, fault in cycle(faults.items()):
+            if time.monotonic() > until_s or self.unrecovered:
+                return
+            await asyncio.sleep(lease_s / 2)  # Nodes vouch only for a session that was renewed.
+            duration_s = rng.uniform(*(LONG_STORAGE_LEASES if alone else MINORITY_LEASES)) * lease_s
+            try:
+                await self._trouble(self.testbed.nodes, fault_name, fault, duration_s, rng)
+            except (CoordError, TimeoutError) as error:
+                self.unrecovered.append(f"after {fault_name}: {error!r}")
+            if alone:
+                self.troubles[-1] = self.troubles[-1]._replace(excuses=False)
+
     async def _trouble(
         self,
         victims: tuple[str, ...],
@@ -265,11 +287,19 @@ async def inject_in_nodes(
     campaign: Campaign, faults: dict[str, dict[str, AnyFault]], args: argparse.Namespace
 ) -> None:
     nodes, left_s = campaign.testbed.nodes, campaign.until_s - time.monotonic()
+    more_follow = faults["nodes"] or faults["storage"]
     await campaign.inject_in_minority(
         faults["minority"],
-        campaign.until_s - ((1 - MINORITY_SHARE) * left_s if faults["nodes"] else 0),
+        campaign.until_s - ((1 - MINORITY_SHARE) * left_s if more_follow else 0),
         STRICT_MINORITY_LEASES if args.minority else MINORITY_LEASES,
         random.Random(f"{args.seed} minority"),
+    )
+    left_s = campaign.until_s - time.monotonic()
+    await campaign.inject_in_storage(
+        faults["storage"],
+        campaign.until_s - ((1 - STORAGE_SHARE) * left_s if faults["nodes"] else 0),
+        random.Random(f"{args.seed} storage"),
+        alone=[target for target in faults if faults[target]] == ["storage"],
     )
     await asyncio.gather(
         *(
