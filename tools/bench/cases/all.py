@@ -1,4 +1,4 @@
-"""Everything in docs/reference/performance.md, as one run (80 minutes).
+"""Everything in docs/reference/performance.md, as one run (2 hours).
 
 Each part writes its result and its log to --out as soon as it ends. A part that fails keeps its
 earlier result, and --only repeats it. At the end the tables and plots in docs/ are rewritten from

@@ -1,4 +1,4 @@
-"""What an application sees of busy disks, busy cores and network pauses (20 minutes).
+"""What an application sees of busy disks, busy cores and network pauses (30 minutes).
 
 It compares whole installations of coord, of Patroni, and of a single server. --only selects
 systems and events. It needs root, and about 12 GB of memory for the disks.
