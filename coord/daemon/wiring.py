@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
-from typing import Self
+from typing import Any, Self
 
 from coord.config.document import ConfigFile
 from coord.config.schema import Config, WebAuth
@@ -310,7 +310,8 @@ async def _run_until_removed(
     """Runs `run`, and cancels it at any stage if this node is removed from the cluster."""
     running = asyncio.get_running_loop().create_task(run())
     try:
-        await asyncio.wait({running, removed}, return_when=asyncio.FIRST_COMPLETED)
+        either: set[asyncio.Future[Any]] = {running, removed}
+        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         if not removed.done():
             return await running
         running.cancel()
