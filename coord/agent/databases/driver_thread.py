@@ -13,8 +13,8 @@ from typing import Final, Self, TypeVar
 
 from coord.agent.databases.base import DatabaseDriver, ServerDriver
 from coord.agent.databases.checks.examination import Examination
+from coord.agent.databases.disk_watch import DiskWatch
 from coord.agent.databases.storage.disk_probe import DiskProbe
-from coord.agent.databases.storage.disk_watch import DiskWatch
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.hooks import HookDriver
