@@ -9,6 +9,7 @@ import logging
 import os
 import ssl
 import sys
+import time
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING
@@ -23,6 +24,7 @@ from coord.agent.driver_registry import driver_class, open_driver
 from coord.agent.file_calls import in_file_thread
 from coord.agent.member.managed import ManagedMember
 from coord.agent.parent_client import ParentClient
+from coord.agent.process import procfs
 from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
@@ -77,6 +79,11 @@ def wait_until_writable(config: AgentConfig) -> None:
     not exit while a thread of it waits for a disk, and this one could not open its files."""
     databases = (member.database.data for member in config.members if member.database)
     wait_for_disks([config.state, *databases])
+    # Only the running agent, which has the same parent, knows the databases' other volumes.
+    for pid in procfs.children(os.getppid()):
+        blocked = procfs.blocked_threads(pid)
+        while blocked := blocked & procfs.blocked_threads(pid):
+            time.sleep(0.02)
 
 
 class AgentRuntime:

@@ -24,6 +24,7 @@ WOULD_NOT_START: Final = "the server would not start again"
 LASTING_OBSTACLES: Final = (
     ReplicationCode.AGENT_LOGIN_FAILS.name,
     DatabaseCode.WOULD_NOT_START.name,
+    DatabaseCode.VOLUME_STALLED.name,
 )
 """The obstacles that a restart of the server does not remove."""
 OBSTACLES: Final = (*LASTING_OBSTACLES, DatabaseCode.SERVER_FILES_REPLACED.name)

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -173,8 +174,20 @@ def test_the_dead_wal_disk_of_an_idle_primary_is_noticed(make_cluster, make_disk
     (a.data / "pg_wal").symlink_to(mount / "pg_wal")
     cluster.bootstrap(a, b)
     disk.freeze()
+    threading.Timer(5, a.process.send_signal, [signal.SIGHUP]).start()  # A reload has to wait.
     assert_moves_in_time(a, b)
     assert (cluster.dir / "demoted").exists()
+
+
+@pytest.mark.extended
+@pytest.mark.databases("postgres")
+def test_a_switchover_to_a_stalled_disk_is_refused(start):
+    cluster, (_, disk) = start()
+    disk.freeze()
+    wait_for(lambda: cluster.warning("volume_stalled"))
+    refusal = cluster.coordctl("switchover", GROUP, "--to", cluster.b.name)
+    assert "completes no writes" in refusal.stderr
+    assert cluster.a.probe("primary") == 200
 
 
 @pytest.mark.extended

@@ -22,7 +22,7 @@ from coord.agent.failsafe import FailsafeState
 from coord.agent.supervisor.actions import RoleChange
 from coord.agent.worker_loop import Work, WorkerLoop
 from coord.client.lease.tracker import LeaseTracker
-from coord.core.replication import COMMITS_WAIT, Replication
+from coord.core.replication import COMMITS_WAIT, Replication, SyncMode
 from coord.core.warnings import StatusWarning
 from coord.interfaces import Clock, NodeMs
 from coord.system.fatal_errors import mark_essential
@@ -33,6 +33,8 @@ T = TypeVar("T")
 POLL_S: Final = 0.1
 OUTDATED_MS: Final = 3000
 """An older copy of the status says nothing about the present."""
+SYNC_OUTDATED_MS: Final = 1500
+"""Less than a primary waits for a standby before it commits without it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +122,9 @@ class DriverThread(DatabaseDriver):
 
     def replication(self) -> Replication | None:
         status, age_ms = self._status.replication, self._outdated_ms()
+        is_recent = self._clock.node_ms() - self._status.at_ms < SYNC_OUTDATED_MS
+        if status is not None and status.replicating and not is_recent:
+            status = replace(status, sync=SyncMode.UNKNOWN, can_sync=False)
         if status is None or status.lag_ms is None or not age_ms:
             return status
         return replace(status, lag=None, lag_ms=status.lag_ms + age_ms)

@@ -10,6 +10,7 @@ from functools import cache
 
 from coord.system import process_start_time
 from coord.system.descriptors import pidfd_open
+from coord.system.process import process_stat
 
 
 def open_process(pid: int, start_time: int) -> int:
@@ -107,6 +108,17 @@ def children(pid: int) -> list[int]:
             with open(f"/proc/{pid}/task/{thread}/children", "rb") as listed:
                 found.extend(int(child) for child in listed.read().split())
     return found
+
+
+def blocked_threads(pid: int) -> set[str]:
+    """The ids of the process's threads that are in uninterruptible sleep."""
+    blocked = set()
+    with suppress(OSError):
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with suppress(OSError):
+                if process_stat(f"{pid}/task/{thread}").state == "D":
+                    blocked.add(thread)
+    return blocked
 
 
 def descendants(pid: int) -> list[int]:

@@ -4,15 +4,17 @@ import asyncio
 import itertools
 import threading
 from contextlib import closing
+from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from coord.agent.databases.driver_thread import DriverThread
 from coord.agent.databases.lineage import continuity
-from coord.agent.databases.storage import disk_probe
+from coord.agent.databases.storage import disk_probe, volumes
 from coord.agent.file_calls import RepeatedRead
 from coord.agent.supervisor.actions import RoleChange
+from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.system import SystemClock
 from tools.polling import eventually
 
@@ -56,6 +58,15 @@ def test_a_disk_that_completes_other_writes_is_only_busy(tmp_path, monkeypatch, 
         assert probe.silence() == (0, tmp_path)
 
 
+def test_the_device_of_btrfs_is_that_of_the_nearest_mount():
+    mounts = r"""1 0 0:30 /@ / rw shared:1 - btrfs /dev/sda2 rw
+2 1 0:31 / /srv/my\040db rw - btrfs /dev/sdb rw
+3 1 0:32 / /mnt rw - nfs4 files:/db rw"""
+    paths = ("/srv/my", "/srv/my db/data", "/mnt/data")
+    sources = [disk_probe._mount_source(Path(path), mounts) for path in paths]
+    assert sources == ["/dev/sda2", "/dev/sdb", "files:/db"]
+
+
 async def test_a_check_goes_on_with_the_file_that_it_has_read_last(stall):
     versions = itertools.count()
 
@@ -78,11 +89,33 @@ async def blocked(stall):
         stall()
 
     server = Mock(prepare=step, change_role=step, not_serving="", volumes=Mock(found=[]))
+    server.replication = lambda: Replication(state=ReplicationState.STREAMING, sync=SyncMode.SYNC)
     hooks = AsyncMock(role_changes=set(RoleChange))
     driver = await DriverThread.open("a", lambda: server, hooks, SystemClock())
     yield driver, hooks
     stall.over.set()
     await driver.close()
+
+
+async def test_a_blocked_standby_does_not_claim_to_be_synchronous(blocked, stall):
+    driver = blocked[0]
+    start = asyncio.create_task(driver.prepare(Mock()))
+    await eventually(lambda: driver.replication().sync == SyncMode.UNKNOWN)
+    stall.over.set()
+    await start
+    await eventually(lambda: driver.replication().sync == SyncMode.SYNC)
+
+
+async def test_standbys_get_one_more_chance_after_the_primarys_own_stall(monkeypatch):
+    clock = Mock(node_ms=Mock(return_value=0))
+
+    def write(_):
+        clock.node_ms.return_value += next(durations_ms)
+
+    durations_ms = iter([10, 20_000, 20_000, 10])
+    monkeypatch.setattr(volumes, "wait_for_disks", write)
+    own = volumes.Volumes(list, clock)
+    assert [await own.may_drop_standby() for _ in range(4)] == [True, False, True, True]
 
 
 async def test_a_cancelled_start_ends_only_after_its_writes(blocked, stall):

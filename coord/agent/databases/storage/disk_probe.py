@@ -6,6 +6,7 @@ system has no such device.
 """
 
 import os
+import re
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -57,7 +58,7 @@ class DiskProbe:
             for directory in self._directories():
                 self._test = _Test(directory, self._now())
                 with suppress(OSError):
-                    device = directory.stat().st_dev
+                    device = _block_device(directory)
                     writes = counts[directory] = _completed_writes(device)
                     if writes == before.get(directory):
                         self._test = _Test(directory, self._now(), device, writes)
@@ -81,6 +82,25 @@ def wait_for_disks(directories: Iterable[Path]) -> None:
                 os.fsync(file)
             finally:
                 os.close(file)
+
+
+def _block_device(directory: Path) -> int:
+    """The files of Btrfs have a device number that belongs to no block device."""
+    device = directory.stat().st_dev
+    with suppress(OSError):
+        if not os.major(device):
+            mounts = os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
+            if (source := _mount_source(directory.resolve(), mounts)).startswith("/dev/"):
+                return os.stat(source).st_rdev
+    return device
+
+
+def _mount_source(directory: Path, mountinfo: str) -> str:
+    sources = {}
+    for point, source in re.findall(r"(?m)^(?:\S+ ){4}(\S+) .*? - \S+ (\S+)", mountinfo):
+        sources[re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), point)] = source
+    paths = map(str, (directory, *directory.parents))
+    return next((sources[path] for path in paths if path in sources), "")
 
 
 def _completed_writes(device: int) -> int | None:

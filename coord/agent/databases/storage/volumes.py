@@ -27,6 +27,9 @@ log = logging.getLogger("coord.agent")
 INTERVAL_MS: Final = 500
 SEARCH_SHARE: Final = 100
 """Finding the volumes of a database with many tables takes at most one part in this of the time."""
+SLOW_WRITE_MS: Final = 1000
+CATCH_UP_S: Final = 1.0
+REFUSAL_INTERVAL_MS: Final = 30_000
 FREE_INODES_MIN: Final = 16
 AMPLE_BYTES: Final = 10 << 30
 DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.EUCLEAN)
@@ -60,6 +63,8 @@ class Volumes:
         self._test_at_ms = self._search_at_ms = NodeMs(0)
         """When the next test is due, and the next search for volumes."""
         self._writing: asyncio.Task[None] | None = None
+        self._no_refusal_until_ms = NodeMs(0)
+        """For `may_drop_standby`: a disk that is always slow must not keep a lost standby."""
 
     @property
     def problem(self) -> str:
@@ -69,12 +74,20 @@ class Volumes:
             self._thread.start()
         return self._problem
 
-    async def until_written(self) -> None:
+    async def may_drop_standby(self) -> bool:
         """Waits until each volume has completed a write. A primary does so before it drops a
-        standby: if its own disk has stopped the replication, it needs that one as a successor."""
+        standby: if its own disk has stopped the replication, it needs that one as a successor.
+
+        False: that took long, and the standby has had time to catch up, so decide again."""
+        began_ms = self._now()
         if self._writing is None or self._writing.done():
             self._writing = asyncio.create_task(asyncio.to_thread(wait_for_disks, self.found))
         await asyncio.shield(self._writing)
+        if self._now() - began_ms < SLOW_WRITE_MS or began_ms < self._no_refusal_until_ms:
+            return True
+        await asyncio.sleep(scaled(CATCH_UP_S))
+        self._no_refusal_until_ms = self._now() + REFUSAL_INTERVAL_MS
+        return False
 
     def test(self) -> str:
         """Tests the volumes now. Blocks."""

@@ -235,8 +235,9 @@ class PrimaryMonitor:
         await self._repeat_lost_ack(own, standbys)
         # In failsafe mode without nodes the list is frozen, and commits keep waiting for it.
         if listed != self._recorded and not context.group_record.failsafe.offline:
-            if set(self._recorded or ()) - set(listed):
-                await context.volumes.until_written()
+            dropped = set(self._recorded or ()) - set(listed)
+            if dropped and not await context.volumes.may_drop_standby():
+                return
             await self._change_list(listed)
         if listed == self._recorded:
             leaving.released = member

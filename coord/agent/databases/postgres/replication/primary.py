@@ -374,8 +374,9 @@ class PrimaryMonitor(Monitor):
         while step := sync.next(now, position, streaming, frozen=failsafe.offline, leaving=leaving):
             if isinstance(step, SetPromotable) and failsafe.offline:
                 return  # The list is frozen, and commits keep waiting for all of it.
-            if isinstance(step, SetPromotable) and sync.drops_complete_standby(step):
-                await self._context.volumes.until_written()
+            drops = isinstance(step, SetPromotable) and sync.drops_complete_standby(step)
+            if drops and not await self._context.volumes.may_drop_standby():
+                return
             sync.tried(step)
             match step:
                 case SetPromotable(members):
