@@ -46,3 +46,5 @@ class Lease(NamedTuple):
     heartbeat_ms: int
     failsafe: bool
     """In failsafe mode, a member has one more lease to reconnect after an outage of any length."""
+    is_urgent: bool = False
+    """Its loss costs so much that the member does not wait for a node that seems to be slow."""

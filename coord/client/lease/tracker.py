@@ -76,9 +76,11 @@ from coord.core.leases import holder_deadline_ms
 from coord.core.restarts import RestartNotice
 from coord.interfaces import MemberMs, NodeMs
 
+URGENT_HEARTBEATS = 10
+"""Per lease; see `stops_are_costly`. The nodes treat more than 12 as excess."""
 REMEMBERED_HEARTBEATS = 64
-"""Unacknowledged heartbeats whose send times are kept. Three are sent per lease, and a hedge for
-each node; one that is older than the lease cannot extend it."""
+"""Unacknowledged heartbeats whose send times are kept. Up to ten are sent per lease, and a hedge
+for each node; one that is older than the lease cannot extend it."""
 REMEMBERED_SESSIONS = 16
 """Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
@@ -112,6 +114,10 @@ class LeaseTracker(LeaseTrackerAliases):
         self._index = -1
         """The log index of the session's newest roles, or -1 before the first (rule 5)."""
         self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
+
+        self.stops_are_costly = False
+        """As for a database, whose stop cuts all sessions. While such a member holds a term, it
+        renews often, so that most of its lease is left when the network is interrupted."""
 
         # The slots. Each dictionary maps a slot to a term.
         self._offered: dict[int, int] = {}
@@ -228,7 +234,11 @@ class LeaseTracker(LeaseTrackerAliases):
             return None
         # A session that was never renewed ends one lease after it was opened.
         ends_ms = self._opened_at + self.lease_ms if self._deadline is None else self._deadline
-        return Lease(ends_ms, self.lease_ms, self.heartbeat_ms, self.failsafe.view is not None)
+        failsafe = self.failsafe.view is not None
+        return Lease(ends_ms, self.lease_ms, self.heartbeat_ms, failsafe, self._is_urgent())
+
+    def _is_urgent(self) -> bool:
+        return self.stops_are_costly and bool(self._terms)
 
     def wake_at(self) -> MemberMs | None:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
@@ -555,7 +565,10 @@ class LeaseTracker(LeaseTrackerAliases):
         if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]
         actions: list[Action] = [SendHeartbeat(self.session, sequence, taken, hedge)]
-        next_at = self._schedule.sent(now, self.heartbeat_ms, has_taken=bool(taken), hedge=hedge)
+        interval_ms = self.heartbeat_ms
+        if self._is_urgent():
+            interval_ms = min(interval_ms, self.lease_ms // URGENT_HEARTBEATS)
+        next_at = self._schedule.sent(now, interval_ms, has_taken=bool(taken), hedge=hedge)
         if next_at is not None:
             has_lease = now < self.authority.until_ms
             actions += self._releases.repeat(now, next_at, self.lease_ms, has_lease=has_lease)

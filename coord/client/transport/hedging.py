@@ -81,6 +81,8 @@ def first_attempt_ms(lease: Lease, sent_ms: int, endpoints: int) -> int:
 def latest_start_ms(lease: Lease, first_ms: int) -> int:
     """How long the first attempt may be postponed. A node that is alive may still be cut off, so a
     third of the lease is kept for the others."""
+    if lease.is_urgent:
+        return first_ms
     return min(first_ms + lease.heartbeat_ms, lease.ends_ms - lease.length_ms // 3)
 
 

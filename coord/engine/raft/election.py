@@ -146,6 +146,13 @@ class Elections:
         """Restores stickiness. If the leader is dead after all, the normal timeout applies."""
         self._leader_disconnected = False
 
+    def on_peer_connected(self) -> None:
+        """After an interruption of the network, leases have no time for another timeout. So a node
+        whose leader has fallen silent repeats the pre-vote that the peer has missed."""
+        silent_s = self._clock.engine_s() - self._leader_contact_s
+        if self._pre_vote.active and self._election_max_s < silent_s < inf:
+            self.core.expire_election_timer()
+
     def has_leader_contact(self) -> bool:
         timeout_s = self._election_max_s + self._backoff.extra_s
         return (

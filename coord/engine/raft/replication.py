@@ -278,6 +278,8 @@ class Replicator:
                 self.elections.on_leader_disconnected()
         if peer not in self.membership.others:
             return
+        if connected:
+            self.elections.on_peer_connected()
         self.progress[peer] = self.progress[peer].reconnected(self._clock.engine_s())
         if self.core.is_leader():
             self.core.set_last_response(peer, self.progress[peer].last_contact_s)

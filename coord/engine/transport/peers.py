@@ -36,11 +36,15 @@ log = logging.getLogger("coord.peers")
 CONNECT_TIMEOUT_S = 0.5
 """Twice the longest round trip on earth. The kernel retries only once a second, and a healed
 network should be noticed sooner."""
+REDIALS = 5
+"""The first dial after the loss of a link begins up to this many connections within that timeout.
+The network may be about to return, and the leases are running out."""
 HELLO_TIMEOUT_S = 2.0
 """For TLS and both hellos together; inbound, for each of the two. A busy machine needs a tenth."""
 INBOUND_MAX = 63
 """Inbound connections in any state. With the listener's own two descriptors and one outbound
-connection to each of at most 63 other nodes, the peer port needs at most 128."""
+connection to each of at most 63 other nodes, the peer port needs at most 128, and
+briefly more for REDIALS."""
 BACKLOG = 128
 RETRY_MIN_S, RETRY_MAX_S = 0.1, 0.5
 """The delay between dials. Up to half is subtracted at random, so that nodes do not synchronize."""
@@ -226,15 +230,19 @@ class PeerLinks:
     async def _dial_forever(self, peer: NodeName, disconnected: asyncio.Event) -> None:
         wait_s = RETRY_MIN_S
         while True:
+            attempts = 1 if disconnected.is_set() else REDIALS
             await disconnected.wait()
-            wait_s = RETRY_MIN_S if await self._dial(peer) else min(2 * wait_s, RETRY_MAX_S)
+            is_linked = await self._dial(peer, attempts)
+            wait_s = RETRY_MIN_S if is_linked else min(2 * wait_s, RETRY_MAX_S)
             await asyncio.sleep(wait_s * (1 - self._rng.fraction() / 2))
 
-    async def _dial(self, peer: NodeName) -> bool:
+    async def _dial(self, peer: NodeName, attempts: int) -> bool:
         link = Link(self, dialed=peer)
         address = self._addresses[peer]
         try:
-            connection = await _connect(address, CONNECT_TIMEOUT_S * self._timeout_factor)
+            connection = await _connect_any(
+                address, CONNECT_TIMEOUT_S * self._timeout_factor, attempts
+            )
             async with asyncio.timeout(HELLO_TIMEOUT_S * self._timeout_factor):
                 await asyncio.get_running_loop().create_connection(
                     lambda: link,
@@ -480,6 +488,24 @@ class PeerLinks:
 
 def _refusal(reason: str, *, removed: bool) -> peer_pb2.Envelope:
     return peer_pb2.Envelope(refusal=peer_pb2.Refusal(reason=reason, removed=removed))
+
+
+async def _connect_any(address: str, timeout_s: float, attempts: int) -> socket.socket:
+    """Like `_connect`, but spreads further attempts over the timeout while none has a result."""
+    tasks: list[asyncio.Task[socket.socket]] = []
+    done: set[asyncio.Task[socket.socket]] = set()
+    try:
+        while not done:
+            tasks.append(asyncio.create_task(_connect(address, timeout_s)))
+            wait_s = timeout_s / attempts if len(tasks) < attempts else None
+            done, _ = await asyncio.wait(tasks, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        first = min(done, key=lambda task: task.exception() is not None)
+        tasks.remove(first)
+        return first.result()
+    finally:
+        for task in tasks:
+            if not (task.cancel() or task.cancelled() or task.exception()):
+                task.result().close()
 
 
 async def _connect(address: str, timeout_s: float) -> socket.socket:

@@ -15,6 +15,7 @@ from coord.client.lease.actions import (
 )
 from coord.client.lease.schedule import URGENT_MS
 from coord.client.lease.tracker import STOP_TIMEOUT_MS, LeaseTracker
+from coord.client.transport.hedging import latest_start_ms
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 LISTENER = FailsafeListener("own", "own:1", b"own")
@@ -245,3 +246,11 @@ def test_a_tracker_takes_the_clock_and_the_setting_of_its_runner():
     tracker = standby(0)
     tracker.attach(lambda: 5, awaits_start=True)
     assert (tracker.failsafe.node_ms(), tracker.serving.awaits_start) == (5, True)
+
+
+def test_a_member_whose_stops_are_costly_renews_more_often_only_while_it_holds_a_term():
+    for tracker, heartbeats, search_after_ms in (primary(), 4, 1500), (standby(), 1, 2000):
+        tracker.stops_are_costly = True
+        actions = [action for now in range(1000, 2000, 100) for action in tracker.tick(now)]
+        assert len(only(SendHeartbeat, actions)) == heartbeats
+        assert latest_start_ms(tracker.lease(), 1500) == pytest.approx(search_after_ms, abs=30)

@@ -198,3 +198,17 @@ def test_a_vote_from_an_earlier_term_elects_no_leader() -> None:
     assert node.engine.status().role is RaftRole.CANDIDATE
     node.deliver("n2", current, vote_reply=VoteReply(granted=True))
     assert node.engine.status().role is RaftRole.LEADER
+
+
+@fails_without(repetition=[(Elections, "on_peer_connected", nothing)])
+def test_a_leader_is_elected_as_soon_as_the_network_returns() -> None:
+    cluster = Cluster()
+    for count in range(1, 6):
+        cluster.wait_for_leader()
+        cluster.run(0.5)
+        cluster.cut(N1)
+        cluster.cut(N2)
+        cluster.run(1.1)
+        cluster.heal()
+        cluster.reconnect()
+        cluster.until(lambda count=count: len(cluster.leaders) > count, limit_s=0.05)

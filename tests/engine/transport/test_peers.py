@@ -387,3 +387,24 @@ async def test_the_dialer_rejects_another_nodes_certificate(
 
 def _reasons(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [vars(record).get("reason", "") for record in caplog.records]
+
+
+async def test_a_lost_link_is_dialed_again_before_an_unanswered_dial_ends(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    addresses, connect, unanswered = address_table(N1, N2), peers._connect, {}
+    one, two = Node(N1, addresses), Node(N2, addresses)
+
+    async def lose_first(address: str, timeout_s: float) -> socket.socket:
+        if address not in unanswered:
+            unanswered[address] = asyncio.Future()
+            await unanswered[address]
+        return await connect(address, timeout_s)
+
+    async with running(one, two):
+        waits = (one.links._disconnected[N2], two.links._disconnected[N1])
+        await until(lambda: all(event._waiters for event in waits))  # Both dialers are idle.
+        monkeypatch.setattr(peers, "_connect", lose_first)
+        (old := one.links.connected[N2]).abort()
+        await until(lambda: one.links.connected.get(N2) not in (None, old))
+        await until(lambda: all(future.cancelled() for future in unanswered.values()))

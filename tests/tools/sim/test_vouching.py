@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.client.lease.tracker import LeaseTracker
 from tools.sim.campaign import Campaign
 from tools.sim.checks.vouching_operations import OPERATIONS
 from tools.sim.mutants import core, vouching
@@ -51,3 +52,11 @@ def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
 def test_a_taken_term_survives_a_restart_of_all_nodes_that_vouched():
     result = Simulation("1", disk_options("1", "taken not logged, all restart")).run()
     assert result.violations + result.liveness_failures == []
+
+
+@pytest.mark.parametrize("mode", ["vouching", pytest.param("minority", marks=pytest.mark.extended)])
+def test_members_that_renew_as_often_as_databases_are_safe_and_stay_primary(monkeypatch, mode):
+    monkeypatch.setattr(LeaseTracker, "_is_urgent", lambda tracker: bool(tracker.authority.terms))
+    result = Campaign(**{mode: True}).run("2")
+    assert result.violations + result.liveness_failures == []
+    assert result.faults
