@@ -9,7 +9,6 @@ import logging
 import os
 import ssl
 import sys
-import time
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING
@@ -37,7 +36,7 @@ from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
-from coord.system import SystemRandomSource, process_start_time
+from coord.system import SystemRandomSource, process_start_time, sleep
 from coord.system.host_clock import member_clock
 from coord.system.logqueue import stderr
 from coord.tls.openssl import https_context
@@ -83,7 +82,7 @@ def wait_until_writable(config: AgentConfig) -> None:
     for pid in procfs.children(os.getppid()):
         blocked = procfs.blocked_threads(pid)
         while blocked := blocked & procfs.blocked_threads(pid):
-            time.sleep(0.02)
+            sleep(0.02)
 
 
 class AgentRuntime:

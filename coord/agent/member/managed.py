@@ -391,7 +391,7 @@ class ManagedMember:
         self._rolling_restart.use_tracker(tracker)
         if self._database is not None:
             self._database.use_tracker(tracker)
-            tracker.stops_are_costly = True
+            tracker.mark_stops_as_costly()
 
 
 def _build_rules(settings: MemberConfig, driver: Driver, addresses: AddressPlan) -> Rules:

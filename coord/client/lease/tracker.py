@@ -77,7 +77,7 @@ from coord.core.restarts import RestartNotice
 from coord.interfaces import MemberMs, NodeMs
 
 URGENT_HEARTBEATS = 10
-"""Per lease; see `stops_are_costly`. The nodes treat more than 12 as excess."""
+"""Per lease; see `_stops_are_costly`. The nodes treat more than 12 as excess."""
 REMEMBERED_HEARTBEATS = 64
 """Unacknowledged heartbeats whose send times are kept. Up to ten are sent per lease, and a hedge
 for each node; one that is older than the lease cannot extend it."""
@@ -115,7 +115,7 @@ class LeaseTracker(LeaseTrackerAliases):
         """The log index of the session's newest roles, or -1 before the first (rule 5)."""
         self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
 
-        self.stops_are_costly = False
+        self._stops_are_costly = False
         """As for a database, whose stop cuts all sessions. While such a member holds a term, it
         renews often, so that most of its lease is left when the network is interrupted."""
 
@@ -238,7 +238,7 @@ class LeaseTracker(LeaseTrackerAliases):
         return Lease(ends_ms, self.lease_ms, self.heartbeat_ms, failsafe, self._is_urgent())
 
     def _is_urgent(self) -> bool:
-        return self.stops_are_costly and bool(self._terms)
+        return self._stops_are_costly and bool(self._terms)
 
     def wake_at(self) -> MemberMs | None:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
@@ -295,6 +295,9 @@ class LeaseTracker(LeaseTrackerAliases):
         if release_timeout_ms is not None:
             self.release_timeout_ms = release_timeout_ms
         self.notices.set_timeout_factor(factor)
+
+    def mark_stops_as_costly(self) -> None:
+        self._stops_are_costly = True
 
     def add_stop_margin(self, margin_ms: Callable[[], int]) -> Callable[[], None]:
         """Some work is stopped this long before the lease ends. Returns what removes the margin."""

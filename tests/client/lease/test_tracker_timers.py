@@ -250,7 +250,7 @@ def test_a_tracker_takes_the_clock_and_the_setting_of_its_runner():
 
 def test_a_member_whose_stops_are_costly_renews_more_often_only_while_it_holds_a_term():
     for tracker, heartbeats, search_after_ms in (primary(), 4, 1500), (standby(), 1, 2000):
-        tracker.stops_are_costly = True
+        tracker.mark_stops_as_costly()
         actions = [action for now in range(1000, 2000, 100) for action in tracker.tick(now)]
         assert len(only(SendHeartbeat, actions)) == heartbeats
         assert latest_start_ms(tracker.lease(), 1500) == pytest.approx(search_after_ms, abs=30)

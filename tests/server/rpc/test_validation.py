@@ -89,11 +89,11 @@ def journaled():
     node = populated()
     apply, beat = node.apply, node.heartbeat
 
-    def gather(session, sequence, report, taken):
+    def gather(session, sequence, report, taken, **options):
         buffer = HeartbeatBuffer()
         buffer.add(1, sequence, report, taken)
         buffer.take(0)
-        beat(session, sequence, report, taken)
+        beat(session, sequence, report, taken, **options)
 
     node.heartbeat = gather
     node.apply = lambda command: encode_command(command) and apply(command)
