@@ -150,7 +150,8 @@ async def test_earlier_writes_are_left_to_the_caller(database):
     assert database.payments() == ["earlier"]
 
 
-@pytest.mark.filterwarnings("error")
+# Not every warning: the garbage collector may warn here about the objects of earlier tests.
+@pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")
 async def test_a_block_that_ends_its_transaction_fails(database):
     endings = [
         (lambda target: target.commit(), InvalidArgument),
