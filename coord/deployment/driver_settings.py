@@ -1,6 +1,10 @@
 """Connection settings in the form that each common driver takes.
 
-scripts/long/test-drivers tries them with new and old versions of the drivers.
+A lost host closes no connection. Keepalive probes end one that is idle or awaits a result, but TCP
+sends none while it repeats unacknowledged data, which needs a limit of its own. A driver's read
+timeout is of no use, because it would also end a long query.
+
+scripts/long/test-drivers tries the settings with new and old versions of the drivers.
 """
 
 import json
@@ -13,9 +17,21 @@ from coord.net.addresses import join_address, parse_ip
 
 CONNECT_TIMEOUT_S: Final = 5
 """Without one, a client waits for minutes for a host that is down, before it tries the next."""
-_SURVIVE: Final = (
-    "To survive that host's loss, give the service a virtual IP, or run `coordctl router` on the "
-    "application's host and connect to 127.0.0.1."
+_PROBE_AFTER_S: Final = 10
+_LIBPQ_TIMEOUTS: Final = {
+    "connect_timeout": CONNECT_TIMEOUT_S,
+    "keepalives_idle": _PROBE_AFTER_S,
+    "keepalives_interval": 1,
+    # On Linux, this replaces the number of probes. It also ends an upload of which a live server
+    # reads nothing, so it must outlast a storage stall of 30 s.
+    "tcp_user_timeout": 35_000,
+}
+_OWN_ROUTER: Final = "run `coordctl router` on the application's host and connect to 127.0.0.1"
+_KERNEL: Final = (
+    "Its options cannot end all connections to a lost host, which hang for 15 minutes or longer. "
+    f"Where the application runs, set `sysctl net.ipv4.tcp_keepalive_time={_PROBE_AFTER_S} "
+    "net.ipv4.tcp_keepalive_intvl=2 net.ipv4.tcp_keepalive_probes=5 net.ipv4.tcp_retries2=6`, "
+    f"or {_OWN_ROUTER}."
 )
 
 
@@ -49,7 +65,10 @@ class Target:
     @property
     def single_note(self) -> str:
         is_exposed = not self.virtual and len(self.addresses) > 1
-        return f"It takes only one host. {_SURVIVE}" * is_exposed
+        return is_exposed * (
+            f"It takes only one host. To survive that host's loss, {_OWN_ROUTER}, or give the "
+            "service a virtual IP and print these settings again."
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,17 +89,25 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     user, pooled = target.user, target.pooled
     tls = {"sslmode": "verify-full", "sslrootcert": target.ca} if target.ca else {}
     primary = {} if target.routed else {"target_session_attrs": "read-write"}
-    libpq = {"connect_timeout": CONNECT_TIMEOUT_S, **primary, **tls}
+    libpq = {**_LIBPQ_TIMEOUTS, **primary, **tls}
     hosts, ports = (",".join(map(str, part)) for part in zip(*target.addresses, strict=True))
     url = _url(f"postgresql://{user}@{target.listed}/{user}", **libpq)
     sqlalchemy = _url(f"{user}@/{user}", host=hosts, port=ports, **libpq)
     unprepared = "Pass prepare_threshold=None to psycopg, because the router pools." * pooled
-    old = (len(target.addresses) > 1) * (
+    several = len(target.addresses) > 1
+    keep = several * (
+        f"While the first host is down, each new connection waits up to {CONNECT_TIMEOUT_S} s, so "
+        "keep connections in a pool."
+    )
+    old = several * (
         "Early versions of psycopg 3, such as Debian 12's, give up when the first host times out. "
         "Use 3.2 or later, or psycopg2."
     )
     django = _django("postgresql", user, hosts, ports, libpq)
-    jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S, **tls}
+    if several:  # By default it connects for each request, which would wait for a lost host.
+        django |= {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
+    asgi = several * "Under ASGI or gevent, replace CONN_MAX_AGE with 'pool': True in OPTIONS."
+    jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S, "tcpKeepAlive": "true", **tls}
     if not target.routed:
         jdbc["targetServerType"] = "primary"
     if pooled:
@@ -97,35 +124,41 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     )
     found = {
         "psql": _settings(url),
-        "psycopg": _settings(url, unprepared, old),
+        "psycopg": _settings(url, unprepared, keep, old),
         "sqlalchemy": _settings(f"postgresql+psycopg://{sqlalchemy}", unprepared, old),
         "sqlalchemy-psycopg2": _settings(f"postgresql+psycopg2://{sqlalchemy}"),
-        "django": _settings(repr(django), old),
+        "django": _settings(repr(django), asgi, old),
         "asyncpg": _settings(
             asyncpg,
             "It needs version 0.28 or later." * target.has_standbys,
             "Pass statement_cache_size=0, because the router pools." * pooled,
-            f"It does not get past a host that is silent. {_SURVIVE}" * bool(target.single_note),
+            f"It does not notice that a host is silent. To survive a host's loss, {_OWN_ROUTER}.",
         ),
-        "jdbc": _settings(_url(f"jdbc:postgresql://{target.listed}/{user}", **jdbc)),
+        "jdbc": _settings(_url(f"jdbc:postgresql://{target.listed}/{user}", **jdbc), _KERNEL),
     }
     if not target.has_standbys:
         # Without ssl.host, it checks the certificate of an IP address for the name localhost.
-        found["node-postgres"] = _for_node(target, f"host: {json.dumps(target.single[0])}")
+        verify = f"host: {json.dumps(target.single[0])}"
+        probes = f"keepAlive: true, keepAliveInitialDelayMillis: {_PROBE_AFTER_S * 1000}"
+        found["node-postgres"] = _for_node(target, probes, verify)
     return found
 
 
 def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
-    user, ca, (host, port), note = target.user, target.ca, target.single, target.single_note
+    user, ca, (host, port) = target.user, target.ca, target.single
+    note = target.single_note or _KERNEL
     login = {"host": host, "port": port, "user": user, "database": user}
     command = [database, "--protocol=tcp", *(f"--{key}={value}" for key, value in login.items())]
     jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S * 1000}
     if database == "mariadb":
         scheme, verify, jdbc_note = "mariadb:sequential", "--ssl-verify-server-cert", ""
+        jdbc |= {"tcpKeepIdle": _PROBE_AFTER_S, "tcpKeepInterval": 2, "tcpKeepCount": 5}
         # Connector/J 2 ignores sslMode.
         jdbc |= {"sslMode": "verify-full", "serverSslCert": ca, "useSsl": "true"} if ca else {}
     else:
         scheme, verify = "mysql", "--ssl-mode=VERIFY_IDENTITY"
+        # Otherwise an open connection keeps trying the first host, and drops its session for it.
+        jdbc |= {"queriesBeforeRetrySource": 0, "secondsBeforeRetrySource": 0}
         jdbc |= {"failOverReadOnly": "false"} | ({"sslMode": "VERIFY_IDENTITY"} if ca else {})
         jdbc_note = f"Add {ca} to Java's trust store." * bool(ca)
     command += [f"--ssl-ca={ca}", verify] if ca else []
@@ -140,21 +173,24 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
         "cluster."
     )
     sqlalchemy = f"mysql+pymysql://{user}@{join_address(host, port)}/{user}"
+    probes = f"enableKeepAlive: true, keepAliveInitialDelay: {_PROBE_AFTER_S * 1000}"
+    jdbc_url = _url(f"jdbc:{scheme}://{target.listed}/{user}", **jdbc)
     return {
         database: _settings(shlex.join([*command, "--password"]), note),
         "pymysql": _settings(repr({**login, **pymysql}), note),
         "mysqlclient": _settings(repr({**login, **mysqlclient}), note, old),
         "sqlalchemy": _settings(_url(sqlalchemy, ssl_ca=ca) if ca else sqlalchemy, note),
         "django": _settings(repr(_django("mysql", user, host, str(port), mysqlclient)), note, old),
-        "mysql2": _for_node(target, "verifyIdentity: true", unchecked),
-        "jdbc": _settings(_url(f"jdbc:{scheme}://{target.listed}/{user}", **jdbc), jdbc_note),
+        "mysql2": _for_node(target, probes, "verifyIdentity: true", unchecked),
+        "jdbc": _settings(jdbc_url, _KERNEL, jdbc_note),
     }
 
 
-def _for_node(target: Target, verify: str, note: str = "") -> DriverSettings:
+def _for_node(target: Target, probes: str, verify: str, note: str = "") -> DriverSettings:
+    """Probes suffice with a virtual IP, because its next host resets a connection that sends."""
     host, port, user, ca = map(json.dumps, (*target.single, target.user, target.ca))
     tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" * bool(target.ca)
-    text = f"{{host: {host}, port: {port}, user: {user}, database: {user}{tls}}}"
+    text = f"{{host: {host}, port: {port}, user: {user}, database: {user}, {probes}{tls}}}"
     return _settings(text, target.single_note, note)
 
 

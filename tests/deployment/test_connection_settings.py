@@ -1,6 +1,7 @@
 """`coordctl service connection`. tests/databases/test_drivers.py tries the real drivers."""
 
 import json
+import re
 from unittest.mock import patch
 from urllib.parse import urlparse
 
@@ -36,6 +37,20 @@ def test_each_form_has_its_port_and_all_hosts_or_a_remedy(tmp_path, database):
     assert found["read"]["jdbc"]["text"] in coordctl(shop, "service connection orders JDBC --read")
 
 
+@pytest.mark.parametrize("database", ["postgres", "mariadb", "mysql"])
+def test_each_form_ends_connections_to_a_lost_host_or_has_a_remedy(tmp_path, database):
+    shop = generate(tmp_path, f"--database {database} --router 6432 --virtual-ip 10.0.0.100/24")
+    for driver, one in printed(shop)["write"].items():
+        text, notes = one["text"], " ".join(one["notes"])
+        assert not re.search("(?i)(socket|read|query)_?timeout", text), "it ends long queries"
+        if limit := re.search(r"keepalives_idle.*tcp_user_timeout\D+(\d+)", text):
+            assert 30_000 < int(limit[1]) < 60_000
+        else:
+            assert "keepAliveInitialDelay" in text or "coordctl router" in notes, driver
+        if text.startswith("jdbc:mysql"):
+            assert "queriesBeforeRetrySource=0&secondsBeforeRetrySource=0" in text
+
+
 def test_without_a_router_the_driver_has_to_find_the_primary(tmp_path):
     shop = generate(tmp_path, "--database postgres")
     for one in printed(shop)["write"].values():
@@ -47,9 +62,9 @@ def test_without_a_router_the_driver_has_to_find_the_primary(tmp_path):
 
 def test_a_driver_without_failover_gets_the_virtual_ip(tmp_path):
     shop = generate(tmp_path, "--database postgres --router 6432 --virtual-ip 10.0.0.100/24")
-    assert coordctl(shop, "service connection orders asyncpg") == (
+    assert printed(shop)["write"]["asyncpg"]["text"] == (
         "postgresql://orders@10.0.0.100:6432/orders"
-        f"?sslmode=verify-full&sslrootcert={shop}/certs/ca.crt\n"
+        f"?sslmode=verify-full&sslrootcert={shop}/certs/ca.crt"
     )
 
 
