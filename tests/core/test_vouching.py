@@ -176,3 +176,10 @@ def test_the_history_sees_no_gap_where_this_node_has_vouched(node):
     for at_ms in (1400, 9000, 15_000):
         times.applied(node.state, c.Renew(handles=(node.handle,), at_ms=at_ms), [])
     assert times.gaps == {node.handle: ((9000, 15_000),)}
+
+
+def test_roles_from_before_a_snapshot_may_list_a_released_slot(node):
+    request = request_for(node.state, node.handle, 0)._replace(roles_index=node.state.applied)
+    for ahead, is_vouched in ((0, True), (1, False)):
+        node.voter.snapshot_index = node.state.applied + ahead
+        assert node.voter.vouch(node.state, scan_log(()), request, node.now_ms) is is_vouched

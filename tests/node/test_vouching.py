@@ -10,6 +10,7 @@ from coord.core import commands as c
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening
+from coord.node.vouching.exchange import Exchange
 from coord.wire.commands import encode_command
 from tests.support.node.replicas import PAYMENTS, Replicas
 
@@ -174,3 +175,22 @@ def test_no_acknowledgement_comes_with_roles_that_list_a_released_slot(is_applie
         cluster.leader.crash()
     assert not cluster.renews(1, with_roles=True)
     assert cluster.renews(1)
+
+
+def test_a_node_with_entries_that_it_does_not_read_vouches_for_nothing(monkeypatch):
+    cluster = Cluster()
+    monkeypatch.setattr("coord.node.vouching.exchange.UNAPPLIED_MAX", 0)
+    cluster.set_syncs(inf)
+    assert not cluster.renews(1)
+
+
+def test_a_restarted_node_does_not_use_its_earlier_poll_numbers():
+    cluster = Cluster()
+    node, polls = cluster.near, []
+    for seed in (b"first process", b"second process"):
+        exchange = Exchange(node.name, node.engine, cluster.clock, incarnation=b"", seed=seed)
+        exchange.follow(state := node.replica.state)
+        exchange.add_heartbeat(state, cluster.handle, 99, NO_REPORT, ())
+        exchange.tick(state, sync_running_ms=1000)
+        polls.append(exchange.outbox[-1][1].vouching.ask_vouch.poll)
+    assert abs(polls[0] - polls[1]) > 1_000_000
