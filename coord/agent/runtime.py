@@ -67,7 +67,8 @@ def load_modules(config: AgentConfig) -> None:
         urls += [check.target[0] for check in member.checks if check.kind == CheckKind.HTTP]
         if urls:
             import aiohttp  # noqa: F401  Or the first start of the program would wait for it.
-        if any(url.startswith("https:") for url in urls):  # Reads the system's CAs.
+
+            # Reads the system's CAs. Any URL can redirect to HTTPS.
             https_context().wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
         if member.database is not None:
             driver_class(member.database)
