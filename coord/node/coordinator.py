@@ -508,6 +508,8 @@ class Coordinator:
     def facts(self, session: Handle) -> MemberFacts | None:
         facts, vouching = self._replica.leader.facts(session), self._replica.vouching
         left_ms = vouching.voter.vouched_left_ms(session, vouching.now_ms())
+        if facts and (unusable := self._replica.leader.why_unusable(self.state, session)):
+            facts = replace(facts, unusable=unusable)
         if facts and facts.lease_left_ms < left_ms:
             return replace(facts, lease_left_ms=left_ms)
         return facts

@@ -1,4 +1,4 @@
-"""Tracks, on every node, which standbys are unfit (unhealthy or lagging) to serve clients.
+"""Tracks, on every node, which standbys are unfit to serve clients.
 
 Only the leader has the members' reports. It lists the unfit members in each of its node reports, so
 that `/standby` and DNS agree on all nodes without a log entry.
@@ -27,6 +27,8 @@ class Fitness:
         if not self._leader.has_report(handle):
             is_new = not session.lock and state.renewed[handle][0] == session.opened_index
             return is_new or handle in self._unfit
+        if self._leader.why_unusable(state, handle):
+            return True
         report = self._leader.reports.get(handle, NO_REPORT)
         group = state.groups[session.group]
         step = group.restart.step if group.restart and group.restart.moving else None

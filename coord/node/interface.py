@@ -40,6 +40,8 @@ class MemberFacts:
     """The latest that this leader has received. Must not be modified."""
     switchover_target: bool = False
     """A switchover has just been waiting for it to become promotable."""
+    unusable: str = ""
+    """See `Succession`."""
 
 
 class Header(NamedTuple):

@@ -1,7 +1,7 @@
 """The router's calls to the nodes."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, NoReturn
 
@@ -43,6 +43,11 @@ class Nodes(Client):
         )
         response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
         return self._view(response.header.applied_index, response.slot)
+
+    async def list_members(self) -> Sequence[types_pb2.Member]:
+        """Raises CoordError."""
+        request = discovery_pb2.ListMembersRequest(group=self._group)
+        return (await self._call("ListMembers", request, discovery_pb2.ListMembersResponse)).members
 
     async def report(
         self,

@@ -15,6 +15,7 @@ from coord.router import view as views
 from coord.router.logins import Admission, Logins
 from coord.router.nodes import Nodes
 from coord.router.proxy import Proxy
+from coord.router.reachability import ReachabilityCheck
 from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
@@ -75,6 +76,7 @@ class Router:
         self._saver = ThreadPoolExecutor(1, "save")
         """Keeps the writes in order, also when a reload has ended the wait for one."""
         self._logins = Logins(settings) if settings.sessions else None
+        self._reachability = ReachabilityCheck()
         self._routes = Routes(settings, self._admit, self._report_now.set)
         self.sending = self._routes.sending
         self._logged: dict[str, str] = {}
@@ -101,6 +103,8 @@ class Router:
         work: list[Coroutine[Any, Any, object]] = [self._report(), self._save()]
         if not self.settings.spreads:
             work += [self._nodes.follow(self._on_view), self._confirm()]
+        if self.settings.protocol in ("postgres", "mysql"):
+            work.append(self._reachability.run(self._nodes.list_members))
         await first_of(*work)
 
     async def close(self) -> None:
@@ -225,6 +229,7 @@ class Router:
             max_lag=duration_to_proto(settings.max_lag_ms),
             sessions=settings.sessions,
             holding=not routes.sending.is_set(),
+            reachability=self._reachability.report(),
         )
         add_warnings(status, bounded_warnings(routes.warnings()))
         in_use = {one for one in targets if targets[one] == SEND} | routes.in_use()

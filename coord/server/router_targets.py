@@ -25,10 +25,12 @@ class _Rank(IntEnum):
     """Callers go to the members of the best rank, if that is UNPROVEN or better."""
 
     WANTED = 0
-    FALLBACK = 1
-    UNPROVEN = 2
-    UNFIT = 3
-    OUT = 4
+    UNUSABLE = 1
+    """A standby that may refuse sessions. The callers that fill it must not fill the primary."""
+    FALLBACK = 2
+    UNPROVEN = 3
+    UNFIT = 4
+    OUT = 5
 
 
 def owner_states(group: Group) -> dict[Handle, set[SlotState]]:
@@ -92,8 +94,11 @@ class TargetChoice:
             return _Rank.OUT
         else:
             rank = self._rank_standby(candidate)
+            if candidate.unusable:
+                unreachable = session.member in self._router.unreachable
+                rank = max(rank, _Rank.UNFIT if unreachable else _Rank.UNUSABLE)
         may_be_stopping = self._now_ms < reports.complete_at_ms
-        if rank is _Rank.WANTED and may_be_stopping and session.handle not in self._in_use:
+        if rank <= _Rank.UNUSABLE and may_be_stopping and session.handle not in self._in_use:
             return _Rank.UNPROVEN
         return rank
 

@@ -23,7 +23,7 @@ from coord.server.router_targets import DRAIN, SEND, TargetChoice, owner_states
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.wire.api import check_name, duration_to_proto
-from coord.wire.diagnostics import bounded_warnings
+from coord.wire.diagnostics import REACHABILITY_BYTES, bounded_warnings
 from coord.wire.warnings import warnings_of
 
 CACHED_GROUPS_MAX: Final = 1000
@@ -148,6 +148,9 @@ class Routers:
 def _record_status(group: Group, report: RouterReport, status: discovery_pb2.RouterStatus) -> None:
     report.sessions = status.sessions
     report.warnings = tuple(bounded_warnings(warnings_of(status)))
+    fits = status.reachability.ByteSize() <= REACHABILITY_BYTES
+    report.reached = tuple(status.reachability.reached if fits else ())
+    report.unreachable = tuple(status.reachability.unreachable if fits else ())
     slot = group.slots[ROUTED_SLOT]
     served = bool(report.offered) if report.spreads else slot_state(slot) is SlotState.SERVING
     if not (status.holding and served):

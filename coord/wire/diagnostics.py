@@ -17,6 +17,7 @@ MEMBER_WARNINGS_MAX: Final = 12
 RESOURCES_MAX: Final = 16
 VALUE_BYTES: Final = 200
 LOGINS_BYTES: Final = 3000
+REACHABILITY_BYTES: Final = 2000
 TOTAL_BYTES: Final = 7000
 """A heartbeat with this much is still handled as a small message."""
 WOULD_NOT_START: Final = "the server would not start again"
@@ -52,6 +53,11 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
         kept.logins.CopyFrom(given.logins if fits else types_pb2.LoginRules())
     while kept.ByteSize() > TOTAL_BYTES:
         del kept.warnings[-1], kept.warning_details[-1]
+    usability = types_pb2.Diagnostics(refusal=shorten(given.refusal))
+    if 0 < given.reachability.ByteSize() <= REACHABILITY_BYTES:
+        usability.reachability.CopyFrom(given.reachability)
+    if kept.ByteSize() + usability.ByteSize() <= TOTAL_BYTES:
+        kept.MergeFrom(usability)
     for one in given.pending_settings[:PENDING_MAX]:
         kept.pending_settings.add(
             name=_cut(one.name),

@@ -11,6 +11,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.commands import AskedRelease, AskRelease, SetDrain
 from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.ranking import FAILED, NO_REPORT, Report, why_unfit
+from coord.core.planning.view import Succession
 from coord.core.replication import Replication, ReplicationState
 from coord.core.restarts import RestartStatus
 from coord.server.admin import operations
@@ -28,6 +29,7 @@ class Node(OneNode):
     """Group "g", in which "a" is primary."""
 
     reported = None
+    unusable = ""
 
     def __init__(self, members="abc", **spec):
         super().__init__()
@@ -42,7 +44,10 @@ class Node(OneNode):
         return self.state.groups["g"]
 
     def view(self):
-        return replace(super().view(), reported=self.reported)
+        def succession(handle):
+            return Succession(unusable="x" * (self.state.sessions[handle].member in self.unusable))
+
+        return replace(super().view(), reported=self.reported, succession=succession)
 
     def is_unfit(self, session):
         return bool(why_unfit(self.group, self.member_reports.get(session, NO_REPORT)))
@@ -122,6 +127,18 @@ async def test_a_switchover_s_deadline_allows_for_routers(serving, monkeypatch):
 
 
 # ---- targets ----
+
+
+async def test_readers_avoid_an_unusable_standby_but_do_not_fill_the_primary(serving):
+    async with serving(Node()) as env:
+        env.node.state.groups["g"] = replace(env.node.group, data="1")
+        env.node.unusable = "b"
+        assert await actions(env) == "keep keep send"
+        env.node.unusable = "bc"
+        assert await actions(env) == "keep send send"
+        for _ in range(2):
+            response = await send(env, to="standbys", reachability={"unreachable": ["b", "c"]})
+        assert [target.action for target in response.targets] == ["send", "keep", "keep"]
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ PROGRAMS = {
     "mariadb": ("mariadbd", "mariadb-server"),
     "nbdfuse": ("nbdfuse", "libnbd-bin"),
     "nbdkit": ("nbdkit", "nbdkit"),
+    "nft": ("nft", "nftables"),
     "npm": ("npm", "npm"),
     "pgbouncer": ("pgbouncer", "pgbouncer"),
     "ping": ("ping", "iputils-ping"),

@@ -5,6 +5,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
+from coord.agent.databases.checks.admission import Admissions
 from coord.agent.databases.checks.examination import Examination
 from coord.agent.databases.checks.ports import why_cannot_listen
 from coord.agent.databases.lineage.group_record import GroupRecord
@@ -16,6 +17,7 @@ from coord.agent.drivers.findings import Finding
 from coord.agent.failsafe import FailsafeState
 from coord.agent.health.dead_disk import DeadDiskRule
 from coord.agent.supervisor.actions import RoleChange
+from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import Replication
 from coord.core.warnings import StatusWarning
@@ -69,6 +71,13 @@ class DatabaseDriver(Driver):
     async def examine(self) -> Examination:
         """Reads the running server's settings, about once a second. An exception means unknown."""
         return Examination(pending=())
+
+    async def check_usability(self) -> None:
+        """Keeps the result of `usability` current, until it is cancelled."""
+
+    def usability(self) -> Diagnostics:
+        """Only `reachability` and `refusal`. Must not block."""
+        return Diagnostics()
 
     def failover_quorum(self) -> int:
         """See the API's `Diagnostics`. 0 on a standby."""
@@ -130,6 +139,7 @@ class ServerDriver(DatabaseDriver):
 
     volumes: Volumes
     group_record: GroupRecord
+    admissions: Admissions
     _overdue: frozenset[tuple[int, str]] = frozenset()
     """The transactions that outlasted the last `prepare_move`. The next `close_sessions` does not
     wait for them again, and empties this."""

@@ -6,12 +6,14 @@ a stall stays in the agent's loop: the hooks, and the decision whether the disk 
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Self, TypeVar
 
 from coord.agent.databases.base import DatabaseDriver, ServerDriver
+from coord.agent.databases.checks.admission import AdmissionCheck
 from coord.agent.databases.checks.examination import Examination
 from coord.agent.databases.disk_watch import DiskWatch
 from coord.agent.databases.storage.disk_probe import DiskProbe
@@ -21,12 +23,16 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.failsafe import FailsafeState
 from coord.agent.supervisor.actions import RoleChange
 from coord.agent.worker_loop import Work, WorkerLoop
+from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.lease.tracker import LeaseTracker
 from coord.core.replication import COMMITS_WAIT, Replication, SyncMode
 from coord.core.warnings import StatusWarning
 from coord.interfaces import Clock, NodeMs
+from coord.router.reachability import ROUND_S, ReachabilityCheck
 from coord.system.fatal_errors import mark_essential
 from coord.system.timeouts import scaled
+
+log = logging.getLogger("coord.agent")
 
 T = TypeVar("T")
 
@@ -98,6 +104,8 @@ class DriverThread(DatabaseDriver):
         probe = DiskProbe(lambda: driver.volumes.found, clock)
         self._disk = DiskWatch(member, probe, driver.group_record, clock)
         self.disk = self._disk.rule
+        self._reachability = ReachabilityCheck(member)
+        self._admission = AdmissionCheck(member, driver.admissions)
         self._tasks: list[asyncio.Future[None]] = []
         self._add_task(self._disk.run)
         self._add_task(partial(worker.call, self._keep_publishing))
@@ -143,6 +151,17 @@ class DriverThread(DatabaseDriver):
 
     async def examine(self) -> Examination:
         return await self._call(self._driver.examine)
+
+    async def check_usability(self) -> None:
+        await asyncio.gather(
+            self._reachability.run(self._driver.group_record.members),
+            self._worker.call(self._check_admission),
+        )
+
+    def usability(self) -> Diagnostics:
+        return Diagnostics(
+            reachability=self._reachability.report(), refusal=self._admission.refusal
+        )
 
     async def progress(self) -> int | None:
         return await self._call(self._driver.progress)
@@ -259,6 +278,14 @@ class DriverThread(DatabaseDriver):
         while True:
             await asyncio.sleep(scaled(POLL_S))
             self._publish()
+
+    async def _check_admission(self) -> None:
+        while True:
+            await asyncio.sleep(scaled(ROUND_S))
+            try:
+                await self._admission.run_round(self._reachability.members)
+            except Exception as error:
+                log.warning("cannot check whether the server admits sessions: %r", error)
 
     def _forward_restart(self, reason: str) -> None:
         self._publish()

@@ -46,6 +46,8 @@ class DiagnosticsCollector:
 
     def current(self) -> types_pb2.Diagnostics:
         diagnostics = self._settings()
+        if self._database:
+            diagnostics.MergeFrom(self._database.usability())
         of_database = self._database.warnings() if self._database else ()
         # If the list is cut, the warnings that others act on must remain: that of a stalled disk,
         # and the one that keeps a restart from stopping the server.

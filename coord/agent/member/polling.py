@@ -69,6 +69,7 @@ class DriverPoller:
                 asyncio.create_task(self._poll_status(self._database)),
                 asyncio.create_task(self._poll_startup(self._database)),
                 asyncio.create_task(self._diagnostics.poll(self._database)),
+                asyncio.create_task(self._database.check_usability()),
             ]
 
     def close(self) -> None:

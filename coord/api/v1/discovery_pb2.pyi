@@ -134,7 +134,7 @@ class ReportRouterRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., router: _Optional[_Union[_types_pb2.Router, _Mapping]] = ..., drained_term: _Optional[int] = ..., leave: bool = ..., status: _Optional[_Union[RouterStatus, _Mapping]] = ...) -> None: ...
 
 class RouterStatus(_message.Message):
-    __slots__ = ("to", "max_lag", "in_use", "sessions", "holding", "warnings", "warning_details")
+    __slots__ = ("to", "max_lag", "in_use", "sessions", "holding", "warnings", "warning_details", "reachability")
     TO_FIELD_NUMBER: _ClassVar[int]
     MAX_LAG_FIELD_NUMBER: _ClassVar[int]
     IN_USE_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +142,7 @@ class RouterStatus(_message.Message):
     HOLDING_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
+    REACHABILITY_FIELD_NUMBER: _ClassVar[int]
     to: str
     max_lag: _duration_pb2.Duration
     in_use: _containers.RepeatedScalarFieldContainer[int]
@@ -149,7 +150,8 @@ class RouterStatus(_message.Message):
     holding: bool
     warnings: _containers.RepeatedScalarFieldContainer[str]
     warning_details: _containers.RepeatedCompositeFieldContainer[_types_pb2.StatusWarning]
-    def __init__(self, to: _Optional[str] = ..., max_lag: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., in_use: _Optional[_Iterable[int]] = ..., sessions: bool = ..., holding: bool = ..., warnings: _Optional[_Iterable[str]] = ..., warning_details: _Optional[_Iterable[_Union[_types_pb2.StatusWarning, _Mapping]]] = ...) -> None: ...
+    reachability: _types_pb2.Reachability
+    def __init__(self, to: _Optional[str] = ..., max_lag: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., in_use: _Optional[_Iterable[int]] = ..., sessions: bool = ..., holding: bool = ..., warnings: _Optional[_Iterable[str]] = ..., warning_details: _Optional[_Iterable[_Union[_types_pb2.StatusWarning, _Mapping]]] = ..., reachability: _Optional[_Union[_types_pb2.Reachability, _Mapping]] = ...) -> None: ...
 
 class RouterTarget(_message.Message):
     __slots__ = ("member", "address", "session", "action")

@@ -339,7 +339,7 @@ class StatusWarning(_message.Message):
     def __init__(self, code: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., node: _Optional[str] = ..., router: _Optional[str] = ..., summary: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Diagnostics(_message.Message):
-    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details", "resources", "failover_quorum")
+    __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details", "resources", "failover_quorum", "reachability", "refusal")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -355,6 +355,8 @@ class Diagnostics(_message.Message):
     WARNING_DETAILS_FIELD_NUMBER: _ClassVar[int]
     RESOURCES_FIELD_NUMBER: _ClassVar[int]
     FAILOVER_QUORUM_FIELD_NUMBER: _ClassVar[int]
+    REACHABILITY_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
     examined: bool
     pending_settings: _containers.RepeatedCompositeFieldContainer[PendingSetting]
     settings: _containers.ScalarMap[str, str]
@@ -363,7 +365,17 @@ class Diagnostics(_message.Message):
     warning_details: _containers.RepeatedCompositeFieldContainer[StatusWarning]
     resources: _containers.RepeatedScalarFieldContainer[str]
     failover_quorum: int
-    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ..., resources: _Optional[_Iterable[str]] = ..., failover_quorum: _Optional[int] = ...) -> None: ...
+    reachability: Reachability
+    refusal: str
+    def __init__(self, examined: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ..., resources: _Optional[_Iterable[str]] = ..., failover_quorum: _Optional[int] = ..., reachability: _Optional[_Union[Reachability, _Mapping]] = ..., refusal: _Optional[str] = ...) -> None: ...
+
+class Reachability(_message.Message):
+    __slots__ = ("reached", "unreachable")
+    REACHED_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    reached: _containers.RepeatedScalarFieldContainer[str]
+    unreachable: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, reached: _Optional[_Iterable[str]] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LoginRules(_message.Message):
     __slots__ = ("known", "rules", "proxy_networks", "blocks_hosts")

@@ -212,14 +212,14 @@ def _count_unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
 
 
 def _find_unfit(group: Group, ranking: Ranking) -> dict[MemberId, str]:
-    """Eligible standbys that do not replicate although there is a primary."""
+    """Eligible standbys that are unfit while there is a primary."""
     owners = {slot.owner for slot in group.slots} - {NO_SESSION}
     return {
         candidate.session.member: why
         for candidate in ranking.eligible
         if owners
         and candidate.session.handle not in owners
-        and (why := why_unfit(group, candidate.report))
+        and (why := why_unfit(group, candidate.report) or candidate.unusable)
     }
 
 

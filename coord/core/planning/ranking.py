@@ -1,10 +1,11 @@
 """Ranks the candidates for a slot, deterministically and with a reason for each verdict.
 
-The criteria, in order: recent heartbeats, health, highest progress (with `by_progress`),
-no obstacle, replication not stopped, no recent failure to serve, no large replay lag, past the
-start grace period, priority, zone preference, same region (with a zone preference), least replay
-lag, replicating, oldest session, member ID. Ineligible members are listed too. The verdicts are
-recorded with the transition and displayed verbatim.
+The criteria, in order: recent heartbeats, health, usable by applications (where no commit is at
+stake), highest progress (with `by_progress`), no obstacle, replication not stopped, no recent
+failure to serve, no large replay lag, past the start grace period, priority, zone preference, same
+region (with a zone preference), least replay lag, replicating, oldest session, member ID.
+Ineligible members are listed too. The verdicts are recorded with the transition and displayed
+verbatim.
 """
 
 from collections.abc import Mapping
@@ -92,7 +93,9 @@ class Candidate:
     passed_over: bool = False
     """It has recently given up a slot without having served (`Member.passed_over_ms`)."""
     obstacle: str = ""
-    """See `Succession`. Set only in a group with a database."""
+    unusable: str = ""
+    avoidable: bool = False
+    """See `Succession` for these three. Set only in a group with a database."""
     as_promotable: bool = False
     """Judge it as if its primary had made it promotable. Never set for a grant."""
 
@@ -181,6 +184,12 @@ def _count_sooner(report: Report, rivals: list[Candidate], margin_ms: int) -> in
     )
 
 
+def _is_ready(candidate: Candidate) -> bool:
+    replication = candidate.report.replication
+    stopped = replication is not None and replication.state == ReplicationState.STOPPED
+    return not (candidate.obstacle or stopped) and candidate.report.lag_ms <= LARGE_LAG_MS
+
+
 def _score(
     spec: GroupSpec, candidate: Candidate, rivals: list[Candidate], last_zone: str, last_region: str
 ) -> tuple[tuple[object, ...], str]:
@@ -216,6 +225,7 @@ def _score(
     return (
         silent,
         report.health,
+        candidate.avoidable and any(map(_is_ready, rivals)),
         -report.progress if spec.by_progress else 0,
         bool(candidate.obstacle),
         replication is not None and replication.state == ReplicationState.STOPPED,

@@ -27,6 +27,9 @@ class RouterReport:
     """On slow hosts, its reports may be that much later."""
     sessions: bool = False
     warnings: tuple[StatusWarning, ...] = ()
+    reached: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
+    """Both are members; see the API's `Reachability`."""
     holding_since: tuple[Term, MonoMs] | None = None
     """Its first report in this term that it holds callers although a member would serve them."""
     offered: frozenset[Handle] = frozenset()
@@ -69,6 +72,11 @@ class RouterReports:
         if reports:
             self._routers[group.name] = reports
         return reports
+
+    def known(self, group: Group) -> dict[str, RouterReport]:
+        """Like `of`, but adds no entry."""
+        reports = self._routers.get(group.name, {})
+        return {one.id: reports[one.id] for one in group.routers if one.id in reports}
 
     def forget_group(self, group: GroupName) -> None:
         self._routers.pop(group, None)

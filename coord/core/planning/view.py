@@ -13,13 +13,20 @@ from coord.core.state import Group, Member, Session, State
 
 
 class Succession(NamedTuple):
-    """The fields of a member's diagnostics that say who can succeed whom."""
+    """What the members' diagnostics say about who can succeed whom."""
 
     resources: Sequence[str] = ()
     failover_quorum: int = 0
     is_known: bool = True
     obstacle: str = ""
     """Why its own promotion would probably fail. That bars a planned move, but no failover."""
+    unusable: str = ""
+    """Why applications could not work on this standby. It then has an obstacle too."""
+    avoidable: bool = False
+    """It is unusable, and a successor with less progress would lose no acknowledged commit."""
+
+
+_NO_DATABASE = Succession()
 
 
 @dataclass(slots=True, kw_only=True)  # Not frozen, which would slow down every step.
@@ -70,11 +77,14 @@ class View:
                 in_start_grace=bool(grace_ms) and self._session_age_ms(session) < grace_ms,
                 awaiting_report=self._is_awaiting_report(group, session),
                 passed_over=self._is_passed_over(member),
-                obstacle=self.succession(session.handle).obstacle if group.data else "",
+                obstacle=succession.obstacle,
+                unusable=succession.unusable,
+                avoidable=succession.avoidable,
             )
             for member in self.state.members.get(group.name, {}).values()
             if (session := self.state.sessions.get(member.session)) is not None
             and session.handle not in without
+            for succession in [self.succession(session.handle) if group.data else _NO_DATABASE]
         ]
 
     def max_progress(self, group: Group) -> int:

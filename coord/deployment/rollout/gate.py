@@ -24,6 +24,7 @@ ELECTION_S = 3.0
 LAG_MAX = 1000
 """In log entries. A busy cluster's followers are always a little behind."""
 ROLES = ("leader", "follower", "observer")
+REPLICATING = (types_pb2.REPLICATION_STATE_STREAMING, types_pb2.REPLICATION_STATE_CATCHING_UP)
 NO_ANSWER = (Unavailable, PermissionDenied, Unauthenticated)
 """The access rule for this machine may be among the changes that the nodes have yet to get."""
 
@@ -182,6 +183,8 @@ class HealthGate:
             return f"{label} is unhealthy: {member.detail or 'no reason given'}"
         if member.slot_state not in ("", "serving"):
             return f"{label} is {member.slot_state}"
+        if member.replication.state in REPLICATING:
+            return ""  # Commits may depend on it, even if it is full or behind a firewall.
         return member.unfit and f"{label}: {member.unfit}"
 
     def why_no_primary(self, name: str) -> str:

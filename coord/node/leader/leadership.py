@@ -55,7 +55,7 @@ from coord.core.planning.assignment import ended_holds
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import Succession, View
 from coord.core.progress import OwnerProgress
 from coord.core.records import replace
 from coord.core.renewal_times import RenewalTimes
@@ -428,6 +428,10 @@ class Leadership:
 
     # ---- one step ----
 
+    def succession(self, state: State, session: Handle) -> Succession:
+        routers = self.planner.router_reports if self.planner else None
+        return self.members.succession(state, routers, self._node.leases, session)
+
     def view(self, state: State) -> View:
         return View(
             state=state,
@@ -435,7 +439,7 @@ class Leadership:
             renewals=self._node.renewals,
             started_ms=self.planner.started_ms if self.planner else MonoMs(0),
             reports=self.members.reports,
-            succession=self.members.succession,
+            succession=lambda session: self.succession(state, session),
             probes=self.members.probes,
             owner_progress=self._progress.latest,
             reported=self.members.sequences,

@@ -11,8 +11,11 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Probe, Report
+from coord.core.planning.router_reports import RouterReports
 from coord.core.planning.view import Succession
+from coord.core.state import State
 from coord.node.interface import MemberFacts
+from coord.node.leader.usability import any_successor_is_complete, why_unusable
 from coord.store.v1 import peer_pb2
 from coord.wire.diagnostics import find_obstacle, name_group
 
@@ -57,13 +60,26 @@ class MemberReports:
             name_group(diagnostics, group)
             self._diagnostics[handle] = (message.sequence, diagnostics)
 
-    def succession(self, session: Handle) -> Succession:
+    def succession(
+        self, state: State, routers: RouterReports | None, leases: LeaseClock, session: Handle
+    ) -> Succession:
         _, found = self._diagnostics.get(session, (0, types_pb2.Diagnostics()))
+        unusable, avoidable = "", False
+        if (standby := state.sessions.get(session)) and (group := state.groups[standby.group]).data:
+            sessions = (s for s in state.sessions_in(group.name) if s.handle in self._diagnostics)
+            of_all: dict[str, types_pb2.Diagnostics] = {
+                one.member: self._diagnostics[one.handle][1] for one in sessions
+            }
+            of_routers = routers.known(group) if routers else {}
+            unusable = why_unusable(state, standby, of_all, of_routers, leases)
+            avoidable = bool(unusable) and any_successor_is_complete(of_all)
         return Succession(
             found.resources,
             found.failover_quorum,
             found.examined or bool(found.settings),
-            find_obstacle(found),
+            find_obstacle(found) or unusable,
+            unusable,
+            avoidable,
         )
 
     def await_promotable(self, session: Handle, now_ms: MonoMs) -> None:

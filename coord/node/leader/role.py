@@ -168,6 +168,13 @@ class Leader:
         """A live session's report and lease times; complete only on the leader."""
         return self._members.facts(session, self.context.leases)
 
+    def why_unusable(self, state: State, handle: Handle) -> str:
+        """See `Succession.unusable`. Empty on a follower."""
+        session = state.sessions.get(handle)
+        if self._leadership is None or session is None or not state.groups[session.group].data:
+            return ""
+        return self._leadership.succession(state, handle).unusable
+
     def view(self, state: State) -> View:
         """Raises NotLeader on a follower."""
         if self._leadership is None:

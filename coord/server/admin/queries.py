@@ -357,7 +357,7 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
         (
             Candidate(session=state.sessions[handle], report=f.report if f else NO_REPORT)
             for handle, f in facts_of.items()
-            if handle in state.sessions
+            if handle in state.sessions and not (f and f.unusable)
         ),
         furthest,
     )
@@ -384,7 +384,7 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
                 next(filter(owner_serves, slots), group.slots[live.slots[0]])
             ).value
         else:
-            live.unfit = why_unfit(group, report)
+            live.unfit = why_unfit(group, report) or (member_facts.unusable if member_facts else "")
             live.preference = preference.get(member.id, 0)
             awaited = member_facts is not None and member_facts.switchover_target
             live.switchover_target = awaited or member.id == moving_to

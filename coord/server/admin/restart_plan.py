@@ -104,8 +104,10 @@ class GroupSurvey:
         standbys = sorted(self.live.keys() - self.slots.keys())
         successors = [m for m in standbys if self._may_own(m) and self._is_promotable(m)]
         for member in successors:
-            diagnostics = self._diagnostics(member)
-            if obstacle := find_obstacle(diagnostics, after_restart=member in restarted):
+            obstacle = find_obstacle(self._diagnostics(member), after_restart=member in restarted)
+            if not (member in restarted and self.pending(member)):  # New settings may be the cure.
+                obstacle = obstacle or self.live[member].unusable
+            if obstacle:
                 reasons[member] = f"{member} cannot take over: {obstacle}"
         if successors and all(member in reasons for member in successors):
             raise Conflict(

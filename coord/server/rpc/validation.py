@@ -78,6 +78,7 @@ _ANY_VALUE: Final = frozenset(
         # Shortened by the handler: a long warning must not cost a router its registration.
         "RouterStatus.warnings",
         "RouterStatus.warning_details",
+        "RouterStatus.reachability",
         # May be negative.
         "Open.priority",
     }

@@ -82,6 +82,18 @@ class Host:
     def mac(self):
         return json.loads(self.sh("ip -j link show dev eth0"))[0]["address"]
 
+    def block(self, port, action="drop", source="0.0.0.0/0", *, only_new=False):
+        """Adds a firewall rule for other hosts than the switch. It needs nft."""
+        rule = f"iif eth0 ip saddr != 192.0.2.1 ip saddr {source} tcp dport {port}"
+        rule += " tcp flags syn" * only_new
+        self.sh(
+            "nft 'add table inet t; add chain inet t c { type filter hook input priority 0; };"
+            f"add rule inet t c {rule} {action}'"
+        )
+
+    def unblock(self):
+        self.sh("nft delete table inet t")
+
     def stop_processes(self):
         for process in self.processes:
             process.terminate()
@@ -121,6 +133,7 @@ class Lan:
         number = 11 + len(self._hosts)
         host = Host(name, folder, *self.switch.enter, "unshare")
         self._hosts.append(host)
+        host.ip = f"192.0.2.{number}"
         host.port = f"port{number}"
         self.switch.sh(
             f"ip link add {host.port} type veth peer name eth0 netns {host.pid};"

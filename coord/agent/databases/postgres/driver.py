@@ -112,6 +112,7 @@ class PostgresDriver(ServerDriver):
         self._executable: Path | None = None
         """What `prepare` has chosen for the next start."""
         self._examiner = Examiner(server, self._programs)
+        self.admissions = self._examiner.admissions
         self._runner = StartRunner(RULES)
         self._monitor: PrimaryMonitor | ResumedPrimary | StandbyMonitor | None = None
         """The monitor of the server's current or last role; None before the first. `prepare` stops

@@ -8,7 +8,14 @@ import asyncio
 import logging
 from typing import Final, NoReturn
 
-from coord.agent.databases.mysql.server.connections import CONNECT_TIMEOUT_S, rejected, tls_failed
+from pymysql.constants import ER
+
+from coord.agent.databases.mysql.server.connections import (
+    CONNECT_TIMEOUT_S,
+    error_number,
+    rejected,
+    tls_failed,
+)
 from coord.agent.databases.mysql.server.local import Server
 from coord.core.warnings import ReplicationCode, StatusWarning
 from coord.errors import Unavailable
@@ -43,7 +50,8 @@ class LoginProbe:
         try:
             await self._server.log_in_as_peer(CONNECT_TIMEOUT_S)
         except Unavailable as error:
-            if rejected(error) or tls_failed(error):
+            is_full = error_number(error) == ER.CON_COUNT_ERROR  # `AdmissionCheck` reports that.
+            if (rejected(error) and not is_full) or tls_failed(error):
                 if not self.warning:
                     log.warning("the server runs, but the agent cannot log in: %s", error)
                 self.warning = ReplicationCode.AGENT_LOGIN_FAILS(

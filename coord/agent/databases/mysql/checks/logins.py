@@ -9,7 +9,7 @@ import json
 import logging
 import re
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache
 from hashlib import pbkdf2_hmac
 from typing import Final, NamedTuple
@@ -70,7 +70,7 @@ class LoginReader:
 
     async def read(self, running: Options) -> LoginRules:
         """`running` has the server's variables. Raises Unavailable."""
-        accounts = await self._accounts()
+        accounts = await read_accounts(self._server, self._query)
         usable = [one for one in accounts if one.usable]
         without_secret = [one for one in usable if one.no_secret]
         if without_secret and without_secret != self._open:
@@ -111,13 +111,17 @@ class LoginReader:
         blocks = counts and int(running["max-connect-errors"]) < NEVER_BLOCK
         return login_rules(rules, proxy_networks=networks, blocks_hosts=blocks)
 
-    async def _accounts(self) -> list[Account]:
-        mysql = isinstance(self._server.settings, Mysql)
-        query = MYSQL_ACCOUNTS if mysql else MARIADB_ACCOUNTS
-        (rows,) = await self._server.query_each(query, timeout_s=TIMEOUT_S)
-        if mysql:
-            return [Account(**row) for row in rows]
-        return await asyncio.to_thread(lambda: [_mariadb_account(row) for row in rows])
+    async def _query(self, query: str) -> list[Row]:
+        return (await self._server.query_each(query, timeout_s=TIMEOUT_S))[0]
+
+
+async def read_accounts(
+    server: Server, query: Callable[[str], Awaitable[list[Row]]]
+) -> list[Account]:
+    if isinstance(server.settings, Mysql):
+        return [Account(**row) for row in await query(MYSQL_ACCOUNTS)]
+    rows = await query(MARIADB_ACCOUNTS)
+    return await asyncio.to_thread(lambda: [_mariadb_account(row) for row in rows])
 
 
 def _mariadb_account(row: Row) -> Account:

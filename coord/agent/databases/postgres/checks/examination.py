@@ -21,6 +21,7 @@ from coord.agent.databases.checks.examination import (
     certificate_warnings,
     replaced_binary,
 )
+from coord.agent.databases.postgres.checks.admission import PostgresAdmissions
 from coord.agent.databases.postgres.checks.logins import LoginReader
 from coord.agent.databases.postgres.checks.unlogged import UnloggedTables
 from coord.agent.databases.postgres.config import parameters
@@ -101,6 +102,7 @@ class Examiner:
         self._server = server
         self._programs = programs
         self._session = SqlSession(server)
+        self.admissions = PostgresAdmissions(server, self._session)
         self._logins = LoginReader(self._session)
         self._unlogged = UnloggedTables(server.data)
         self._used: set[str] = set()

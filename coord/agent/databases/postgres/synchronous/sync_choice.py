@@ -51,14 +51,15 @@ class SyncChoice:
         position then. It replaces the second if it has reached that position after HOLD_MS."""
 
     def set_members(self, members: Iterable[MemberStatus]) -> None:
-        usable = [
+        standbys = [
             one
             for one in members
-            if one.state == "live" and not (one.nofailover or one.drained or one.unfit or one.slots)
+            if one.state == "live" and not (one.nofailover or one.drained or one.slots)
         ]
+        usable = [one for one in standbys if not one.unfit]
         ranked = any(one.preference for one in usable)  # Older nodes do not rank.
         self._preference = {one.member: one.preference if ranked else 1 for one in usable}
-        self._targets = {one.member for one in usable if one.switchover_target}
+        self._targets = {one.member for one in standbys if one.switchover_target}
 
     def add_sample(self, now: NodeMs, delays_ms: Mapping[str, float]) -> None:
         """`delays_ms`: how long each standby took to confirm recent WAL."""
