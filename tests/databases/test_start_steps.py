@@ -65,3 +65,19 @@ def test_a_stopped_standby_that_is_ahead_of_the_new_primary_is_rewound(make_clus
     wait_for(lambda: c.count() == 2)
     assert "MARK_DIVERGED, KEEP_WAL, REWIND" in c.log()
     assert list(c.home.glob("data.coord/replaced/*-wal-*/0*"))
+
+
+@pytest.mark.databases("postgres")
+def test_a_server_starts_although_another_process_has_the_pid_in_its_lock_files(make_cluster):
+    cluster = make_cluster(synchronous="off")
+    a = cluster.a
+    a.options.append(f"unix_socket_directories={a.home}")
+    cluster.bootstrap(a)
+    a.crash()
+    other = cluster.spawn("other", *cluster.as_account, "sleep", "600")
+    for file in (a.data / "postmaster.pid", a.home / f".s.PGSQL.{a.port}.lock"):
+        file.write_text(f"{other.pid}\n" + file.read_text().split("\n", 1)[1])
+    a.start()
+    wait_for(a.writable)
+    assert a.log().count("is left over") == 2
+    assert other.poll() is None

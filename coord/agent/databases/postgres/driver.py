@@ -42,6 +42,7 @@ from coord.agent.databases.postgres.replication.standby import StandbyMonitor
 from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
 from coord.agent.databases.postgres.server.health import HealthCheck, RecoveryProgress
 from coord.agent.databases.postgres.server.local import PID_FILE, Server
+from coord.agent.databases.postgres.server.lock_files import clear_reused_pids
 from coord.agent.databases.postgres.server.program_copy import ProgramCopy
 from coord.agent.databases.postgres.server.session import SqlSession
 from coord.agent.databases.postgres.server.state import ServerState, read_final_state
@@ -218,6 +219,7 @@ class PostgresDriver(ServerDriver):
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
         self._lineage.marker.wait()
         self._lock.acquire()
+        clear_reused_pids(self._server)
         self._reload_due = False
         await self._require_port(self._server.settings)
         try:
