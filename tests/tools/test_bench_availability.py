@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 import threading
+from itertools import product
 
 import pytest
 
@@ -100,8 +101,10 @@ def test_systems_and_events_are_selected_independently():
     assert select("import,patroni,cpu") == (["patroni"], ["cpu", "import"])
     with pytest.raises(ConfigError, match="unknown: etcd"):
         select("etcd,cpu")
-    published = [select(PARTS[name].command.split()[-1]) for name in select_parts("availability")]
-    assert published == [([system], [*EVENTS]) for system in SYSTEMS]
+    parts = select_parts("availability") + select_parts("hosts")
+    selections = (select(PARTS[name].command.split()[-1]) for name in parts)
+    published = [pair for selection in selections for pair in product(*selection)]
+    assert sorted(published) == sorted(product(SYSTEMS, EVENTS))
 
 
 def test_the_table_joins_the_parts_and_shows_what_is_unknown():

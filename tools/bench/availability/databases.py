@@ -18,6 +18,7 @@ class Database(ABC):
     driver: str
     port: int
     """The server's own."""
+    is_standby: str
     series: str
     """A table whose column `seq` has the numbers from 1 to {}."""
     imports: tuple[str, ...]
@@ -46,6 +47,7 @@ class Database(ABC):
 
 class Postgres(Database):
     kind, driver, port = "postgres", "psycopg", 5432
+    is_standby = "SELECT pg_is_in_recovery()"
     series = "(SELECT generate_series(1, {}) AS seq) AS series"
     imports = ("CREATE TABLE archive AS {}", "ALTER TABLE archive ADD PRIMARY KEY (seq)")
 
@@ -58,6 +60,7 @@ class Postgres(Database):
 
 class MariaDb(Database):
     kind, driver, port = "mariadb", "pymysql", 3306
+    is_standby = "SELECT @@read_only"
     series = "seq_1_to_{}"
     imports = ("CREATE TABLE archive (PRIMARY KEY (seq)) AS {}",)
 

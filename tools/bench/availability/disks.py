@@ -1,6 +1,9 @@
 """A block device of limited speed, like a cloud machine's. nbdkit serves it from memory."""
 
+import fcntl
+import os
 import signal
+import struct
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -14,6 +17,7 @@ MB = 1_000_000
 MB_PER_S = 60
 QUEUE = {"nr_requests": "32", "max_sectors_kb": "256"}
 SECTOR_BYTES = 512
+EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
 
 
 class Disk:
@@ -43,6 +47,20 @@ class Disk:
 
     def written_mb(self) -> float:
         return int((self._sysfs / "stat").read_text().split()[6]) * SECTOR_BYTES / MB
+
+    def drop_unwritten(self, mount_point: Path) -> None:
+        """The file system writes nothing more until it is mounted again."""
+        descriptor = os.open(mount_point, os.O_RDONLY)
+        try:
+            if os.fstat(descriptor).st_dev != self.device.stat().st_rdev:
+                raise ValueError(f"{mount_point} is not on {self.device}")
+            fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH)
+        finally:
+            os.close(descriptor)
+
+    def wait_until_unmounted(self) -> None:
+        claim = partial(os.open, self.device, os.O_RDONLY | os.O_EXCL)
+        os.close(wait_for(claim, f"the release of {self.device}", ignoring=(OSError,)))
 
     @contextmanager
     def stalled(self) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""What happens to an installation. To add an event, write its function and list it in EVENTS.
+"""What happens to an installation. To add an event, write its function and list it at the end.
 
 The function returns when the event is over, with figures that show its effect. It raises NoEffect
 if it had none. The trial then waits until the installation has recovered.
@@ -8,7 +8,7 @@ import math
 import os
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
@@ -27,6 +27,7 @@ BURST_S = 2
 QUERIES_PER_CORE, QUERIES_S, BUSY_PERCENT = 8, 15, 90
 INTERRUPTIONS, BETWEEN_S = 10, 3
 JOB_TIMEOUT_S = 600
+BOOT_S, LOST_S, RATE_S = 10, 60, 3
 Effect = dict[str, float]
 
 
@@ -113,6 +114,50 @@ def interrupt_often(seconds: float, on: Installation) -> Effect:
     return {"times": len(blocked_s), "blocked_s": max(blocked_s)}
 
 
+def reboot_hosts(on: Installation) -> Effect:
+    times = 0
+    for host in _in_turn(on):
+        host.shut_down()
+        time.sleep(BOOT_S * on.scale)
+        host.boot()
+        times += 1
+    return {"times": times}
+
+
+def lose_hosts(on: Installation) -> Effect:
+    """A host returns early once every worker commits without it."""
+    rates = []
+    for host in _in_turn(on):
+        host.cut_power()
+        cut_s = time.monotonic()
+        end_s = cut_s + LOST_S * on.scale - RATE_S
+        while time.monotonic() < end_s and not on.application.served_since(cut_s):
+            time.sleep(0.1)
+        from_s = time.monotonic()
+        time.sleep(RATE_S)
+        rates.append(on.application.commits_within(from_s, from_s + RATE_S) / RATE_S)
+        host.boot()
+    return {"times": len(rates), "commits_per_s_without_host": round(min(rates))}
+
+
+def cut_all(on: Installation) -> Effect:
+    with ThreadPoolExecutor(len(on.hosts)) as threads:
+        list(threads.map(Host.cut_power, on.hosts))
+    effect = _expect_no_commit(on.application, BOOT_S * on.scale)
+    for host in on.hosts:
+        host.boot()
+    return effect
+
+
+def _in_turn(on: Installation) -> Iterator[Host]:
+    """The primary's host comes last, so that every system loses its primary once."""
+    is_standby = partial(on.database.query, on.database.is_standby)
+    for host in sorted(on.hosts, key=lambda host: not is_standby(server=host.address)[0]):
+        yield host
+        if not on.recovers():
+            return
+
+
 def _expect_no_commit(application: Application, seconds: float) -> Effect:
     from_s = time.monotonic()
     time.sleep(seconds)
@@ -126,7 +171,12 @@ class Event(NamedTuple):
     act: Callable[[Installation], Effect]
 
 
-EVENTS = {
+HOST_EVENTS = {
+    "reboot": Event(f"Each host reboots in turn, in {BOOT_S} s", reboot_hosts),
+    "lost_host": Event(f"Each host in turn loses power for up to {LOST_S} s", lose_hosts),
+    "power_cut": Event(f"All hosts lose power for {BOOT_S} s", cut_all),
+}
+LOAD_EVENTS = {
     "large_file": Event(f"A file of {FILE_MB:,} MB is written on every host", write_files),
     "stall_5s": Event("All disks stall for 5 s", partial(stall_disks, 5)),
     "stall_30s": Event("All disks stall for 30 s", partial(stall_disks, 30)),
@@ -137,4 +187,5 @@ EVENTS = {
     "network_5s": Event("The network is interrupted for 5 s", partial(interrupt_network, 5)),
     "import": Event(f"An import of {IMPORT_MB} MB", import_table),
 }
+EVENTS = HOST_EVENTS | LOAD_EVENTS
 """In the order in which they run. Checkpoints and vacuum go on long after the import."""

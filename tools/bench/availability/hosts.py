@@ -4,9 +4,10 @@ The caller must be in private namespaces, whose end removes all of this.
 """
 
 import os
+import socket
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from coord.errors import Unavailable
@@ -20,12 +21,15 @@ mkdir -p "$1/etc" "$1/work"
 mount -t overlay none -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
 mount -o noinit_itable "$2" /var/lib
 mount -t tmpfs none /run
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 mount -t tmpfs none /dev/shm
 install -d -m 1777 {TEMPORARY}
 echo ready
 sleep infinity & wait
 """
-RESTART = 'while :; do "$@"; echo "exited with status $?"; sleep 1; done'
+STOPPING, STOP_S = "/run/stopping", 90
+RESTART = f'until [ -e {STOPPING} ]; do "$@"; echo "exited with status $?"; sleep 1; done'
 DISABLED, FORWARDING = 0, 3
 """States of a bridge's port."""
 
@@ -37,7 +41,8 @@ def create_switch() -> None:
 
 
 def _connect(port: str, pid: int, address: str) -> None:
-    run(*f"ip link add {port} up master switch type veth peer name eth0 netns {pid}".split())
+    peer = f"name eth0 address 02:00:{socket.inet_aton(address).hex(':')} netns {pid}"
+    run(*f"ip link add {port} up master switch type veth peer {peer}".split())
     for command in ("link set lo up", f"address add {address}/24 dev eth0", "link set eth0 up"):
         run("nsenter", "--net", f"--target={pid}", "ip", *command.split())
 
@@ -45,19 +50,50 @@ def _connect(port: str, pid: int, address: str) -> None:
 class Host:
     def __init__(self, number: int, folder: Path, logs: Path, stack: ExitStack) -> None:
         self.name, self.address, self._logs = f"n{number}", f"{SUBNET}.{number}", logs
-        self.disk = Disk(folder / self.name, stack)
-        boot = ("sh", "-ec", BOOT, "sh", folder / self.name, self.disk.device)
-        parent = subprocess.Popen(
+        self._folder, self._stack = folder / self.name, stack
+        self.disk = Disk(self._folder, stack)
+        self._services: dict[str, tuple[Sequence[str], str]] = {}
+        """The command and user of each. Every boot starts them."""
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self.boot()
+
+    def boot(self) -> None:
+        boot = ("sh", "-ec", BOOT, "sh", self._folder, self.disk.device)
+        self._parent = parent = subprocess.Popen(
             ("unshare", *NAMESPACES, "--kill-child", "--mount-proc", *boot), stdout=subprocess.PIPE
         )
         if not (parent.stdout and parent.stdout.readline()):
             raise Unavailable(f"{self.name} did not start: the kernel needs overlayfs and ext4")
-        pid = int(subprocess.check_output(("pgrep", "--parent", str(parent.pid))))
-        stack.callback(parent.wait)
-        stack.callback(parent.kill)  # Before its disk disappears.
+        self._pid = pid = int(subprocess.check_output(("pgrep", "--parent", str(parent.pid))))
+        self._stack.callback(parent.wait)
+        self._stack.callback(parent.kill)  # Before its disk disappears.
         environment = (f"PATH={os.environ['PATH']}", "LANG=C.UTF-8", f"TMPDIR={TEMPORARY}")
         self._enter = ("nsenter", *NAMESPACES, f"--target={pid}", "env", "-i", *environment)
         _connect(self.name, pid, self.address)
+        for name, (command, user) in self._services.items():
+            self.start(name, *command, user=user)
+
+    def shut_down(self) -> None:
+        """Stop all services at once, as systemd does with units that have no order."""
+        self.run("touch", STOPPING)
+        for name, process in self._running.items():
+            loop = subprocess.getoutput(f"pgrep --parent {process.pid}")
+            if loop:
+                subprocess.run(("pkill", "-INT" if name == "postgres" else "-TERM", "-P", loop))
+        for process in self._running.values():
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(STOP_S)
+        self.run("sync", "--file-system", "/var/lib")
+        self.cut_power()
+
+    def cut_power(self) -> None:
+        """Its connections fall silent, and what it has not written to its disk is lost."""
+        run("ip", "link", "delete", self.name)
+        self.disk.drop_unwritten(Path(f"/proc/{self._pid}/root/var/lib"))
+        self._parent.kill()
+        for process in (self._parent, *self._running.values()):
+            process.wait()
+        self.disk.wait_until_unmounted()
 
     def run(self, *command: str, user: str = "root", stdin: bytes = b"") -> None:
         done = subprocess.run((*self._as(user), *command), input=stdin, capture_output=True)
@@ -66,8 +102,9 @@ class Host:
 
     def start(self, name: str, *command: str, user: str = "root") -> None:
         """Start a service. As under systemd, it starts again a second after it has exited."""
+        self._services[name] = (command, user)
         with (self._logs / f"{self.name}-{name}.log").open("ab") as log:
-            subprocess.Popen(
+            self._running[name] = subprocess.Popen(
                 (*self._as(user), "sh", "-c", RESTART, "sh", *command),
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -66,6 +66,7 @@ class Trial:
         self._requests += application.requests
         disks = zip(self._hosts, before_mb, strict=True)
         return summarize(application.requests, application.other_errors, time.monotonic()) | {
+            "longest_request_s": round(max(one.wait_s for one in application.requests), 2),
             "recovered": recovered,
             "lost": self._count_newly_lost() if recovered else None,
             "event_s": round(ended_s - began_s, 1),

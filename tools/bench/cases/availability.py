@@ -1,4 +1,4 @@
-"""What an application sees of busy disks, busy cores and network pauses (30 minutes).
+"""What an application sees of lost hosts, busy disks and cores, and network pauses (50 minutes).
 
 It compares whole installations of coord, of Patroni, and of a single server. --only selects
 systems and events. It needs root, and about 12 GB of memory for the disks.
@@ -15,13 +15,14 @@ from typing import Any
 
 from coord.errors import ConfigError, Unavailable
 from tools.bench.availability import trial
-from tools.bench.availability.events import EVENTS
+from tools.bench.availability.events import EVENTS, HOST_EVENTS, LOAD_EVENTS
 from tools.bench.availability.systems import SYSTEMS
 from tools.bench.report import format_rows, print_progress
 from tools.bench.systems.patroni import cluster as patroni
 from tools.chaos.namespaces import REAPER, UNSHARE
 
 QUICK_SCALE = 0.1
+GROUPS = {"hosts": HOST_EVENTS, "load": LOAD_EVENTS}
 
 
 async def measure(quick: bool, only: str = "") -> dict[str, object]:
@@ -37,7 +38,7 @@ async def measure(quick: bool, only: str = "") -> dict[str, object]:
 
 def select(only: str) -> tuple[list[str], list[str]]:
     """Return the named systems and the named events. Naming none of a kind selects all."""
-    names = set(only.split(",")) - {""}
+    names = {name for word in only.split(",") if word for name in GROUPS.get(word, [word])}
     if unknown := names - {*SYSTEMS, *EVENTS}:
         raise ConfigError(f"unknown: {min(unknown)}; choose from {', '.join([*SYSTEMS, *EVENTS])}")
     systems, events = ([one for one in kind if one in names] for kind in (SYSTEMS, EVENTS))
@@ -74,6 +75,9 @@ def format_table(measurements: Mapping[str, Any]) -> str:
     for name, event in EVENTS.items():
         if any(results := [one.get(name) for one in systems.values()]):
             lines.append([event.title, *map(format_cell, results)])
+            if name == "lost_host":
+                waits = (f"{one['longest_request_s']:.1f} s" if one else "" for one in results)
+                lines.append(["The longest request in that event", *waits])
     lost = ([one["lost"] for one in results.values()] for results in systems.values())
     totals = (str(sum(counts)) if counts and None not in counts else "unknown" for counts in lost)
     return format_rows([*lines, ["Acknowledged commits lost", *totals]])

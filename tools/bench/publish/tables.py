@@ -343,6 +343,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "short-leases": format_short_leases,
     "handovers": format_handovers,
     "availability": lambda records: availability.format_table(combine(records, "availability")),
+    "hosts": lambda records: availability.format_table(combine(records, "hosts")),
     "callers": lambda records: callers.format_events(combine(records, "callers")),
     "router-throughput": lambda records: callers.format_throughput(combine(records, "callers")),
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),
