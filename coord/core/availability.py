@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.core.ids import NO_SESSION, WallMs
-from coord.core.locks import awaits_operator, is_held_by_lock
+from coord.core.locks import awaits_operator, is_held_by_lock, is_left_over, is_use
 from coord.core.serving import owner_serves
 from coord.core.slo import OUTAGES
-from coord.core.state import Cause, Group, State
+from coord.core.state import Cause, Group, Member, State
 
 HANDOVER_MS: Final = 10_000
 """After a planned move, the new owner may be starting for this long before that is an outage."""
@@ -30,3 +30,12 @@ def count_without_primary(state: State, group: Group, age_ms: Callable[[WallMs],
         and age_ms(transition.at_ms) < HANDOVER_MS
     }
     return sum(slot.starting not in handovers for slot in unserved)
+
+
+def expected_members(state: State, group: Group) -> list[Member]:
+    """The members that are lost while they have no session. Each member of a database has a copy of
+    the data, so it is expected until it is removed. Those of other groups may come and go."""
+    if not group.data or group.deleting:
+        return []
+    members = state.members.get(group.name, {}).values()
+    return [one for one in members if not (is_use(state, one) or is_left_over(one))]

@@ -24,7 +24,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.core.availability import count_without_primary
+from coord.core.availability import count_without_primary, expected_members
 from coord.core.events import Event, Moved, Renewed, TakenOver
 from coord.core.failsafe import why_exposed
 from coord.core.fsm.transfers import is_eligible
@@ -34,6 +34,7 @@ from coord.core.replication import Replication, SyncMode
 from coord.core.serving import SuccessorState, successor_state
 from coord.core.slo import OUTAGES, has_successor, is_failure, last_failover
 from coord.core.state import Cause, Group, State, Transition
+from coord.core.warnings import GroupCode
 from coord.engine.interface import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.node.absences import find_absences
@@ -46,6 +47,7 @@ from coord.web.build_queue import BuildQueue
 from coord.web.json_api import Call
 from coord.wire.conditions import Condition, can_take_over
 from coord.wire.diagnostics import find_differences
+from coord.wire.warnings import members_with
 
 MEMBER: Final = ("group", "member")
 SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
@@ -173,6 +175,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         ("group",),
     ),
     # Members under an agent.
+    "coord_member_lost": (
+        "1 if a database's member has died or was stopped, else 0. Absent once it is removed.",
+        MEMBER,
+    ),
     "coord_member_restart_pending": (
         "1 if a restart would change the member's settings, else 0. Absent while that is unknown. "
         "Leader only.",
@@ -191,6 +197,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_replication_state": (
         "1 for the current replication state. Leader only.",
         (*MEMBER, "state"),
+    ),
+    "coord_standby_behind": (
+        "1 if the member has the warning `standby_behind`, else 0. Leader only.",
+        MEMBER,
     ),
     "coord_replication_sync": ("1 if replication is synchronous, else 0. Leader only.", MEMBER),
     "coord_replication_timeline": ("PostgreSQL timeline. Leader only.", MEMBER),
@@ -526,6 +536,8 @@ def _sample_group(
     if not group.lock:
         yield "coord_standbys", labels, standbys
     yield "coord_standbys_unfit", labels, len(unfit)
+    for member in expected_members(state, group):
+        yield "coord_member_lost", (group.name, member.id), member.session not in state.sessions
     # A deleted group in failsafe mode can remain for a long time, and needs no primary.
     if not (group.deleting and group.failsafe is not None):
         age_ms = coordinator.cluster_clock.age_ms
@@ -548,8 +560,11 @@ def _sample_group(
 
 
 def _sample_diagnostics(group: types_pb2.Group) -> Iterator[Sample]:
+    behind = members_with(group, GroupCode.STANDBY_BEHIND)
     for member in group.members:
         labels = (group.name, member.id)
+        if member.HasField("replication"):
+            yield "coord_standby_behind", labels, member.id in behind
         if member.HasField("restart_pending"):
             yield "coord_member_restart_pending", labels, member.restart_pending
         if member.settings or member.warnings:

@@ -5,7 +5,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.core.warnings import ClusterCode, DatabaseCode, GroupCode, MemberCode, StatusWarning
+from coord.core.warnings import (
+    ClusterCode,
+    Code,
+    DatabaseCode,
+    GroupCode,
+    MemberCode,
+    StatusWarning,
+)
 
 _RELEASED_TEXTS: Final = {
     ClusterCode.STALE: r"no leader answers|node \S+ (is at its first start|.* state may be stale)",
@@ -46,6 +53,11 @@ def warnings_of(source: Any) -> Iterator[StatusWarning]:
     if unpaired := range(len(source.warning_details), len(source.warnings)):
         groups = {group.name: group for group in getattr(source, "groups", ())}
         yield from (_parse_released(source.warnings[index], source, groups) for index in unpaired)
+
+
+def members_with(group: types_pb2.Group, code: Code) -> set[str]:
+    """The members about which the group has a warning of this kind."""
+    return {one.member for one in group.warning_details if one.code == code.name}
 
 
 def add_missing_details(message: Any) -> None:

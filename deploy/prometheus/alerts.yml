@@ -100,6 +100,23 @@ groups:
           summary: "A standby of {{ $labels.group }} has failed or does not replicate"
           description: "It gets no clients. For the cause, run: coordctl explain {{ $labels.group }}"
 
+      - alert: CoordMemberLost
+        # A reboot takes less time.
+        expr: max by (job, group, member) (coord_member_lost and on (job, instance) coord_quorum == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} has lost its member {{ $labels.member }}"
+          description: "The database has one copy fewer. Start the member's agent or, if it is gone for good, run: coordctl member remove {{ $labels.group }} {{ $labels.member }}"
+
+      - alert: CoordStandbyBehind
+        expr: max by (job, group, member) (coord_standby_behind) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A failover of {{ $labels.group }} to {{ $labels.member }} would be slow"
+          description: "That standby must first apply its backlog. For its lag, run: coordctl status {{ $labels.group }}"
+
       - alert: CoordNoStandby
         # Only the leader knows which standbys lag, so its count is the lowest.
         expr: >-

@@ -371,3 +371,23 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{group="late"}', value: 1}
+
+  - name: a lost member and a backlog raise alerts while they last, but a reboot and a burst do not
+    interval: 1m
+    input_series:
+      - {series: 'coord_quorum{job="coord", instance="n1"}', values: "1x12"}
+      - {series: 'coord_quorum{job="coord", instance="n2"}', values: "0x12"}
+      - {series: 'coord_member_lost{job="coord", instance="n1", group="g", member="removed"}', values: "1x8 stale"}
+      - {series: 'coord_member_lost{job="coord", instance="n1", group="g", member="rebooted"}', values: "1x3 0x8"}
+      - {series: 'coord_member_lost{job="coord", instance="n2", group="g", member="rebooted"}', values: "1x12"}
+      - {series: 'coord_standby_behind{job="coord", instance="n1", group="g", member="slow"}', values: "1x8 0x3"}
+      - {series: 'coord_standby_behind{job="coord", instance="n1", group="g", member="burst"}', values: "0 1 0x10"}
+    promql_expr_test:
+      - expr: count by (alertname, member) (max_over_time(ALERTS{alertstate="firing"}[12m]))
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CoordMemberLost", member="removed"}', value: 1}
+          - {labels: '{alertname="CoordStandbyBehind", member="slow"}', value: 1}
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: []

@@ -116,7 +116,8 @@ async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
             for queries in panels.values():
                 for text in queries:
                     needs_a_failover = re.search(r"coord_\w*failover", text)
-                    if not (await query(call, text) or needs_a_failover):
+                    needs_a_database = re.search("coord_member_lost|coord_replication", text)
+                    if not (await query(call, text) or needs_a_failover or needs_a_database):
                         await eventually(partial(query, call, text))
 
         await cluster.kill("n1")

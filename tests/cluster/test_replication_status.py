@@ -69,7 +69,7 @@ async def test_a_standby_that_does_not_replicate_is_unfit_on_every_node(tmp_path
             follower = next(node for node in cluster.running if node is not leader)
             status = await coordctl(follower, "status")
             assert "0 of 1" in status
-            assert "g/b disconnected sync 3 4096" in status
+            assert "g/b 127.0.0.1:1 standby disconnected sync 3 4.0 KiB 1.5 s" in status
             for text in (status, await coordctl(follower, "explain", "g")):
                 assert f"b is unfit: it does not replicate (disconnected): {BROKEN.detail}" in text
             _, metrics = await get(follower, "/metrics")

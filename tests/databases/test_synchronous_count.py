@@ -73,7 +73,7 @@ def test_a_slow_standby_is_replaced_and_can_still_be_switched_to(make_cluster):
 
         def modes():
             rows = map(str.split, cluster.coordctl("status").stdout.splitlines())
-            return {row[0]: row[2] for row in rows if row[1:2] == ["streaming"]}
+            return {row[0]: row[4] for row in rows if row[3:4] == ["streaming"]}
 
         wait_for(lambda: modes() == {f"{GROUP}/{first}": "sync", f"{GROUP}/{second}": "async"})
         result = cluster.coordctl("switchover", GROUP, "--to", second.name)

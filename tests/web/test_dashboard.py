@@ -316,12 +316,16 @@ async def test_replication_is_shown_and_its_lag_stays_current(serving, page):
     def orders(lag):
         stopped = {"state": "REPLICATION_STATE_STOPPED", "sync": 2, "timeline": 3, "lag": lag}
         standby = member("db-2", replication=stopped, unfit="it does not replicate")
-        return group("orders", member("db-1", 0), standby)
+        orders = group("orders", member("db-1", 0), standby)
+        orders.members.add(id="db-3", state="lost")
+        orders.warnings.append("db-3 is lost")
+        orders.warning_details.add(code="member_lost", member="db-3")
+        return orders
 
     async with serving() as port:
         port.api.set_status(orders(4096))
         await open_dashboard(page, port)
-        for text in ("lag 4,096", "stopped", "sync, timeline 3", "unfit"):
+        for text in ("lag 4,096 bytes", "stopped", "sync, timeline 3", "unfit", "Lost", "missing"):
             await expect(page.locator("tbody")).to_contain_text(text)
         port.api.set_status(orders(8192))
         await expect(page.locator("tbody")).to_contain_text("lag 8,192")

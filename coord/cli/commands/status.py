@@ -25,11 +25,12 @@ from coord.cli.output.render import (
     table,
     wrap,
 )
+from coord.cli.output.replication import format_replication
 from coord.cli.output.routers import format_routers
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.client.transport.binding import identity_in
-from coord.core.warnings import ClusterCode
+from coord.core.warnings import ClusterCode, GroupCode
 from coord.errors import Unavailable
 from coord.wire.conditions import (
     PLANNED_ABSENCES,
@@ -41,8 +42,7 @@ from coord.wire.conditions import (
     is_served,
     staleness_of,
 )
-from coord.wire.replication import decode_replication
-from coord.wire.warnings import add_warnings, warnings_of
+from coord.wire.warnings import add_warnings, members_with, warnings_of
 
 TIMEOUT_MS = 30_000
 """Nodes that are short of CPU need many seconds for the status of hundreds of members."""
@@ -109,6 +109,13 @@ def status(settings: CliSettings, group: str) -> None:
       STATE        "ok", or the most urgent problem
 
     \b
+    Members of databases:
+      STATE     whether it serves or replicates; "lost" or, after a clean stop, "left"
+      SYNC      whether commits wait for this standby, or on the primary for any
+      LAG       what it has yet to apply: bytes of WAL, or transactions (txn)
+      LAG TIME  the age of the oldest of those changes
+
+    \b
     Examples:
       coordctl status
       coordctl status payments
@@ -169,10 +176,10 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
         locks = pluralize(response.unlisted_locks, "temporary lock")
         yield f"{locks} in use or in a minimum hold; see: coordctl group show NAME"
     if staleness is None:
+        yield from format_replication(response.groups)
         yield from format_routers(response.groups)
         yield from format_host_clocks(response.groups)
         yield from format_failsafe_table(response.groups)
-        yield from format_replication(response.groups)
         yield from format_pending_restarts(response.groups)
     scheduled = [entry for group in response.groups for entry in group.appointments]
     if scheduled:
@@ -293,7 +300,9 @@ def _format_group_row(
     owners = [member for member in group.members if member.slots]
     # In a multi-slot group every member is a standby for the others.
     single_slot = len(group.slots) == 1
-    standbys = [m for m in group.members if m.state != "left" and not (single_slot and m.slots)]
+    lost = members_with(group, GroupCode.MEMBER_LOST)
+    expected = [m for m in group.members if m.state != "left" or m.id in lost]
+    standbys = [m for m in expected if not (single_slot and m.slots)]
     eligible = sum(can_take_over(member, group) for member in standbys)
     primary: str | Cell
     if single_slot:
@@ -336,23 +345,3 @@ def format_host_clocks(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
         yield colorize(wrap(line, indent="  "), WARN if clock == "none" else "")
         if clock == "none":
             yield wrap(f"  {NO_HOST_CLOCK_REMEDY}", indent="  ")
-
-
-def format_replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
-    """Format a table of the members that report replication status, if any do."""
-    rows: list[list[str | Cell]] = [
-        [
-            f"{group.name}/{member.id}",
-            Cell(entry.state.name.lower(), BAD if member.unfit else ""),
-            entry.sync.name.lower() if entry.sync else "-",
-            str(entry.timeline or "-"),
-            "-" if entry.lag is None else str(entry.lag),
-            "-" if entry.lag_ms is None else format_ms(entry.lag_ms),
-        ]
-        for group in all_groups
-        for member in group.members
-        if (entry := decode_replication(member.replication))
-    ]
-    if rows:
-        yield ""
-        yield from table(["MEMBER", "REPLICATION", "SYNC", ">TIMELINE", ">LAG", ">LAG TIME"], rows)

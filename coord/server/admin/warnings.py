@@ -10,10 +10,12 @@ from typing import Final, TypeAlias
 
 from coord.api.v1 import types_pb2
 from coord.core import failsafe, locks
+from coord.core.availability import expected_members
 from coord.core.cluster_time import TOLERANCE_MS, WITHOUT_STEPS, Timeline
 from coord.core.ids import NO_SESSION, WallMs
 from coord.core.planning.assignment import failover_command, recent_failovers
 from coord.core.planning.failsafe_status import Readiness, list_unregistered
+from coord.core.planning.ranking import LARGE_LAG_MS
 from coord.core.planning.router_reports import RouterReport
 from coord.core.restarts import RestartPhase
 from coord.core.slo import last_failover
@@ -84,6 +86,8 @@ def group_warnings(
         yield from (one for one in vacancy if one.message != wait)  # The proposal may repeat it.
     yield from _address_warnings(group, members)
     yield from _standby_warnings(group, members)
+    yield from _lost_warnings(state, group)
+    yield from _backlog_warnings(group, members)
     yield from _passed_over_warnings(state, group, age_ms)
     yield from _failsafe_warnings(state, group, status, wall_ms)
     if group.pause is not None:
@@ -196,6 +200,34 @@ def _standby_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warn
         summary = f"all eligible members are in zone {zones.pop()}"
         yield GroupCode.SINGLE_ZONE(
             summary, ": its loss takes the group down; add a member in another zone"
+        )
+
+
+def _lost_warnings(state: State, group: Group) -> Warnings:
+    for member in sorted(expected_members(state, group), key=lambda member: member.id):
+        if member.session == NO_SESSION:
+            what = "was stopped" if member.ended_cause == Cause.CLOSED else "is lost"
+            yield GroupCode.MEMBER_LOST(
+                f"{member.id} {what}",
+                f", so the database has one copy fewer; start its agent or, if it is gone for "
+                f"good, run: coordctl member remove {group.name} {member.id}",
+                member=member.id,
+            )
+
+
+def _backlog_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
+    """A standby that is not meant to take over may be delayed on purpose, and an unfit one has a
+    warning already. The text omits the lag, which would change it with every heartbeat."""
+    for one in members:
+        status = one.replication
+        is_nosync = group.heirs and one.id not in group.heirs and not status.can_sync
+        if status.lag_ms <= LARGE_LAG_MS or one.slots or one.unfit or one.nofailover or is_nosync:
+            continue
+        advice = "look for a large transaction or a slow disk, or set nofailover if it is delayed"
+        yield GroupCode.STANDBY_BEHIND(
+            f"{one.id} is more than {LARGE_LAG_MS // 1000} s behind",
+            f", so a failover to it would be slow: {status.detail or advice}",
+            member=one.id,
         )
 
 

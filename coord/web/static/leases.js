@@ -23,13 +23,25 @@ function leftMs({ group, member, ms: length }) {
 
 // A standby's lag, which arrives with the leases; also set by `countDown`.
 export const lag = (group, member) =>
-  html("span.dim.lag", { "data-group": group.name, "data-member": member.id });
+  html("span.dim.lag", {
+    "data-group": group.name,
+    "data-member": member.id,
+    "data-unit": lagUnit(group, member),
+  });
 
-function lagText({ group, member }) {
+// The same rule as in coord/cli/output/replication.py.
+function lagUnit(group, member) {
+  if (member.replication.timeline) return "byte";
+  return group.members.some(({ settings }) => Object.keys(settings).length) ? "transaction" : "";
+}
+
+function lagText({ group, member, unit }) {
   const [units = null, timeMs] = cluster.latest.leases[group]?.[member]?.slice(3) ?? [];
   if (!isCurrent()) return "lag unknown";
   const time = timeMs ? `, ${formatDuration(timeMs)} behind` : "";
-  return `lag ${units?.toLocaleString("en") ?? "unknown"}${time}`;
+  if (units === null) return `lag unknown${time}`;
+  const suffix = unit ? ` ${unit}${units === 1 ? "" : "s"}` : "";
+  return `lag ${units.toLocaleString("en")}${suffix}${time}`;
 }
 
 export function countDown() {

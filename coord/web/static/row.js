@@ -209,6 +209,7 @@ function memberRow(group, member, explanation) {
     html(
       "td",
       health(member),
+      redundancy(group, member),
       restartPending(member),
       group.spec.slots === 1 && verdict(member, explanation),
       progress(group, member),
@@ -250,6 +251,15 @@ function restartPending(member) {
     running || configured ? `${name} (${running} → ${configured})` : name,
   );
   return html("span.health", mark("warn"), `restart pending: ${settings.join(", ")}`);
+}
+
+const REDUNDANCY = { member_lost: ["bad", "missing"], standby_behind: ["warn", "behind"] };
+
+function redundancy(group, { id }) {
+  const found = group.warning_details.find((one) => one.member === id && one.code in REDUNDANCY);
+  if (!isCurrent() || !found) return null;
+  const [state, label] = REDUNDANCY[found.code];
+  return html("span.health", mark(state), label);
 }
 
 function health(member) {

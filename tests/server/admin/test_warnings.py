@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.api.v1 import types_pb2
-from coord.core.commands import Note, SetPause
+from coord.core.commands import Ending, Note, RemoveMember, SetPause, Transfer
 from coord.core.ids import GroupName
 from coord.core.planning.ranking import Report
 from coord.core.replication import Replication, ReplicationState
@@ -238,3 +238,52 @@ def test_a_restart_is_no_fault_and_hides_none(node, phase, health, code, summary
     add_warnings(message, group_warnings(node.state, group, message.members, 0))
     assert [one.code for one in message.warning_details] == [code]
     assert assess_group(message, None).summary == summary
+
+
+def make_database(node, **fields):
+    node.state.groups["g"] = replace(node.state.groups["g"], data="1", **fields)
+
+
+@pytest.mark.parametrize(
+    ("cause", "text"), [(Cause.CLOSED, "c was stopped"), (Cause.WITNESSED, "c is lost")]
+)
+def test_a_databases_member_is_lost_until_it_returns_or_is_removed(node, cause, text):
+    def end():
+        ending = Ending(handle=node.state.session_of("g", "c").handle, cause=cause)
+        node.apply(Transfer(endings=(ending,)))
+
+    node.create("g")
+    for name in "abc":
+        join(node, name)
+    end()
+    assert warnings(node) == []
+    make_database(node)
+    [warning] = warnings(node)
+    assert warning.startswith(text)
+    join(node, "c")
+    assert warnings(node) == []
+    end()
+    node.apply(RemoveMember(request_id="", group="g", member="c"))
+    assert warnings(node) == []
+
+
+@pytest.mark.parametrize(
+    ("heirs", "status", "nofailover", "warns"),
+    [
+        ("ab", {"lag_ms": 5001}, False, True),
+        ("", {"lag_ms": 5001}, False, True),
+        ("a", {"lag_ms": 5001, "can_sync": True}, False, True),
+        ("ab", {"lag_ms": 5000}, False, False),
+        ("ab", {}, False, False),
+        ("a", {"lag_ms": 5001}, False, False),
+        ("", {"lag_ms": 5001}, True, False),
+    ],
+)
+def test_a_backlog_has_a_warning_if_the_standby_is_meant_to_take_over(
+    node, heirs, status, nofailover, warns
+):
+    node.create("g")
+    make_database(node, heirs=tuple(heirs))
+    standby = types_pb2.Member(id="b", replication=status, nofailover=nofailover)
+    found = group_warnings(node.state, node.state.groups["g"], [standby], 0)
+    assert [one.member for one in found if one.code == "standby_behind"] == ["b"] * warns
