@@ -22,6 +22,7 @@ from coord.agent.databases.checks.examination import (
     certificate_warnings,
     replaced_binary,
 )
+from coord.agent.databases.mysql.checks.keyless_tables import KeylessTables
 from coord.agent.databases.mysql.checks.logins import LoginReader
 from coord.agent.databases.mysql.config.configuration import (
     EXPIRY,
@@ -72,6 +73,7 @@ class Examiner:
         self._file_error = False
         """That parse failed, so `_next` is outdated. Each run then parses them again."""
         self._logins = LoginReader(server)
+        self._keyless = KeylessTables(server)
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""
@@ -83,6 +85,7 @@ class Examiner:
         logins = await self._logins.read(running)
         found = await self._examine(running, offsets, started)
         warnings = (*found.warnings, *self._logins.warnings(), *self._check_binlog(running))
+        warnings += self._keyless.check(running)
         return replace(found, logins=logins, warnings=warnings)
 
     def _check_binlog(self, running: Options) -> Iterator[StatusWarning]:
