@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support.databases.mysql import replicate, start_without_agent
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
+from tools.harness.unmanaged import replicate, start_without_agent
 from tools.harness.unmanaged_postgres import base_backup, initdb, running
 
 pytestmark = pytest.mark.slow

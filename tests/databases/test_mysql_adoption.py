@@ -3,9 +3,9 @@
 import pymysql
 import pytest
 
-from tests.support.databases.mysql import replicate, start_without_agent
 from tests.support.requirements import unavailable
 from tools.harness.databases import wait_for
+from tools.harness.unmanaged import replicate, start_without_agent
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases("mariadb", matrix=["mysql"])]
 

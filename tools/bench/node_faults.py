@@ -15,13 +15,18 @@ ESTABLISHED = "01"
 """A connection's state in /proc/net/tcp."""
 
 
-def allow_slow_syncs(cluster: LocalCluster) -> None:
-    """Prepare for `slow_syncs`, before the nodes start."""
-    launcher, source = cluster.folder / "slow_syncs", Path(__file__).with_name("slow_syncs.c")
+def build_slow_syncs(folder: Path) -> Path:
+    launcher, source = folder / "slow_syncs", Path(__file__).with_name("slow_syncs.c")
     try:
         subprocess.run(("cc", "-O", "-o", launcher, source), check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         raise Unavailable(f"cannot compile {source}: {error}; install a C compiler") from None
+    return launcher
+
+
+def allow_slow_syncs(cluster: LocalCluster) -> None:
+    """Prepare for `slow_syncs`, before the nodes start."""
+    launcher = build_slow_syncs(cluster.folder)
     for node in cluster.nodes.values():
         node.place = Place(enter=(str(launcher), str(_delay_file(cluster, node.name))))
 

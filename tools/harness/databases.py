@@ -196,10 +196,17 @@ class Host:
         else:
             self.sql(f"KILL QUERY {connection.thread_id()}")
 
+    def path(self, path: Path) -> Path:
+        """Where to find a file of a host that may have mounts of its own."""
+        if self.process and self.running and self.prefix:
+            return Path(f"/proc/{self.process.pid}/root{path}")
+        return path
+
     def kept(self, text: str) -> bool:
         """Whether a file has this text, in a set of replaced data that the agent never deletes."""
-        records = (json.loads(one.read_text()) for one in self.home.glob("*/replaced/*.json"))
-        sets = (Path(one["paths"][0]) for one in records if not one["expendable"])
+        found = self.path(self.data.parent).glob("*/replaced/*.json")
+        records = (json.loads(one.read_text()) for one in found)
+        sets = (self.path(Path(one["paths"][0])) for one in records if not one["expendable"])
         files = (file for one in sets for file in one.rglob("*") if file.is_file())
         return any(text.encode() in file.read_bytes() for file in files)
 

@@ -103,9 +103,15 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
     addresses, warnings = add_service(Path(), new, hosts)
     folder = new.paths.source
     login = {"user": new.application, "password_file": f"{folder}/{APP_PASSWORD}"}
+    ports = {
+        "hosts": [new.member_port] if new.database or new.routers else [],
+        "callers": [*new.routers.values()],
+    }
+    if new.member_port and (new.virtual_ip or not new.router):
+        ports["callers"].insert(0, new.member_port)
     if settings.as_json:
         result = {"directory": folder, "hosts": list(addresses), "warnings": warnings}
-        settings.show_json(result | (login if new.database else {}))
+        settings.show_json(result | {"ports": ports} | (login if new.database else {}))
         return
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
@@ -119,6 +125,15 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
             f"The application's user and database are called {login['user']}, and its password is "
             f"in {login['password_file']}."
         )
+    if new.database in ("mariadb", "mysql"):
+        click.echo(
+            "Standbys sync each statement, which limits the rate of writes. sync_relay_log = false "
+            f"under [{new.database}] in each agent.toml is much faster, but the last commits are "
+            "then lost if a standby loses power and the primary's disk is lost too."
+        )
+    whom = {"hosts": "between these hosts", "callers": "for callers"}
+    if parts := [f"{' and '.join(map(str, ports[key]))} {whom[key]}" for key in whom if ports[key]]:
+        click.echo(f"TCP ports to open in firewalls: {', and '.join(parts)}.")
     click.echo("Next:")
     click.echo("  coordctl deploy")
     click.echo(f"  coordctl drill run {name}")

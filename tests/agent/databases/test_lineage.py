@@ -31,10 +31,10 @@ RECORD = LineageRecord(
 )
 
 
-def explore(database, seeds):
+def explore(database, seeds, **options):
     for seed in range(seeds):
         try:
-            Model(database, seed).run()
+            Model(database, seed, **options).run()
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from error
 
@@ -64,6 +64,15 @@ def test_the_model_fails_without_each_rule(monkeypatch, database, rule, replacem
     monkeypatch.setattr(lineage, rule, lambda *_: replacement)
     with pytest.raises(AssertionError, match=violation):
         explore(database, 3000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("database", ["mariadb", "mysql"])
+def test_unsynced_relay_logs_lose_a_commit_only_without_their_rule(monkeypatch, database):
+    explore(database, 100, unsynced=True)
+    monkeypatch.setattr(lineage, "_unproven", lambda *_: "")
+    with pytest.raises(AssertionError, match=LOST):
+        explore(database, 100, unsynced=True)
 
 
 def candidate(own, **fields):
@@ -163,6 +172,30 @@ def test_a_copy_loaded_from_a_dump_need_not_list_former_primaries():
 def test_removing_the_dead_primary_does_not_excuse_a_silent_standby():
     me = candidate("0-1-12", verified=True)
     assert lineage.promotion(me, RECORD, {"c": None}).action is PromotionStep.WAIT
+
+
+@pytest.mark.parametrize(
+    ("fields", "primary", "waits"),
+    [
+        ({}, {"a": None}, True),
+        ({"synchronous_mode": SynchronousMode.ON}, {"a": None}, True),
+        ({}, {}, True),
+        ({}, {"a": gtid("0-1-5")}, True),
+        ({}, {"a": gtid("0-1-12")}, False),
+        ({"member": "a"}, {}, False),
+        ({"forced": True}, {"a": None}, False),
+        ({"synchronous_mode": SynchronousMode.OFF}, {"a": None}, False),
+    ],
+)
+def test_only_the_primary_makes_up_for_an_unproven_standby(fields, primary, waits):
+    peers = {"c": lineage.Unproven(gtid("0-1-12").ranges), **primary}
+    decision = lineage.promotion(candidate("0-1-12", verified=True, **fields), RECORD, peers)
+    assert decision.action is (PromotionStep.WAIT if waits else PromotionStep.PROMOTE)
+
+
+def test_removing_the_dead_primary_does_not_excuse_an_unproven_candidate():
+    me = candidate("0-1-12", unproven=True)
+    assert lineage.promotion(me, RECORD, {"c": gtid("0-1-12")}).action is PromotionStep.WAIT
 
 
 def test_a_primary_that_reopens_does_not_confirm_its_waiting_commits():

@@ -36,10 +36,15 @@ class Host:
     verified: bool = True
     following: bool = False
     replica: bool = False
+    synced: int = 1
+    """How much of the log is on its disk, if it does not sync what it receives."""
+    unsynced: bool = False
 
 
 class Model:
-    def __init__(self, database, seed):
+    def __init__(self, database, seed, unsynced=False):
+        """`unsynced`: standbys stop and resume syncing. No host is restored or written to."""
+        self.unsynced = unsynced
         self.database = database
         self.random = random.Random(seed)
         self.acks = Acks.ALL if database == "postgres" else Acks.ANY
@@ -60,6 +65,8 @@ class Model:
             self.refresh: 2, self.snapshot: 2, self.crash: 1, self.outage: 1, self.lose_lease: 1,
             self.roll_back: 2, self.write_on_standby: 1, self.drop_standby: 1, self.recover: 1,
         }  # fmt: skip
+        if self.unsynced:
+            weights |= {self.roll_back: 0, self.write_on_standby: 0, self.switch: 4, self.cut: 2}
         for step in self.random.choices(list(weights), list(weights.values()), k=steps):
             step(self.random.choice(self.hosts))
         self.recover()
@@ -107,6 +114,15 @@ class Model:
         received = [len(one.log) if one.following else 0 for one in self.standbys()]
         self.acknowledged.update(log[: (min if self.acks is Acks.ALL else max)(received or [0])])
 
+    def switch(self, host):
+        if host.verified:
+            host.unsynced, host.synced = not host.unsynced, len(host.log)
+
+    def answer(self, host):
+        history = self.history(host.log)
+        unproven = host.unsynced and not host.verified
+        return lineage.Unproven(history.ranges, history.implied) if unproven else history
+
     def refresh(self, _):
         if self.primary:
             log, old = self.primary.log, self.record
@@ -141,6 +157,8 @@ class Model:
             host.log = list(self.primary.log)
             if self.database == "mysql":
                 host.server_id = next(self.ids)
+        if extra or not host.replica:
+            host.synced = len(host.log)
         host.following = host.replica = True
         if self.acks is Acks.ANY:
             self.list_member(host)
@@ -149,7 +167,7 @@ class Model:
         if self.primary or not host.up or self.undetectable(host):
             return
         others = {one.name: one for one in self.hosts if one is not host}
-        peers = {name: self.history(one.log) if one.up else None for name, one in others.items()}
+        peers = {name: self.answer(one) if one.up else None for name, one in others.items()}
         me = PromotionCandidate(
             group="g",
             member=host.name,
@@ -199,9 +217,20 @@ class Model:
             host.following = False
 
     def crash(self, host):
+        if host.unsynced and host.replica:
+            del host.log[host.synced :]
         host.up = host.verified = host.following = False
         if host is self.primary:
             self.lose_lease(host)
+
+    def cut(self, host):
+        """A standby reboots after it has confirmed a commit, and the primary fails meanwhile."""
+        if host.following:
+            self.write(None)
+            self.replicate(host, everything=True)
+            self.crash(host)
+            self.crash(self.primary)
+            self.boot(host)
 
     def outage(self, _):
         for host in self.hosts:

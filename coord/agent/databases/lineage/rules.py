@@ -83,8 +83,15 @@ class PromotionCandidate:
     """Not a restored snapshot: since its agent started, it was primary or caught up with one."""
     unchanged: bool = False
     """It was verified under an earlier agent, and there was no reboot or restore since."""
+    unproven: bool = False
+    """See `Unproven`."""
     forced: bool = False
     """An operator chose it with `coordctl failover --to`."""
+
+
+class Unproven(History):
+    """The history of a member that may have lost commits which it acknowledged: it did not sync
+    them, and has not caught up since its host booted."""
 
 
 Peers = Mapping[str, History | None]
@@ -98,7 +105,7 @@ def promotion(me: PromotionCandidate, record: LineageRecord, peers: Peers) -> Pr
     problem = _excluded(me, record) or _diverged(me, record, holders)
     sources = [m for m, history in ahead.items() if _can_fetch(me, record, m, history)]
     if not me.forced:
-        problem = problem or _unanswered(me, record, holders)
+        problem = problem or _unanswered(me, record, holders) or _unproven(me, record, holders)
     if sources and not problem:
         source = max(sources, key=lambda member: ahead[member].progress)
         return PromotionDecision(
@@ -165,6 +172,21 @@ def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -
     else:
         enough = False
     return "" if enough else f"{', '.join(unreachable)} may have newer commits; start what is down"
+
+
+def _unproven(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> str:
+    """The primary syncs a commit before it sends it, so it has whatever a standby has lost."""
+    names = {member for member, history in holders.items() if isinstance(history, Unproven)}
+    names = (names | {me.member} if me.unproven else names) - {record.primary}
+    if not names or not record.primary or me.synchronous_mode == SynchronousMode.OFF:
+        return ""
+    primary = me.history if me.member == record.primary else holders.get(record.primary)
+    if primary and primary.contains(record.confirmed):
+        return ""
+    return (
+        f"{record.primary} may have newer commits, because {', '.join(sorted(names))} restarted "
+        f"with an unsynced relay log; start {record.primary} with its current data"
+    )
 
 
 def _short_of_quorum(

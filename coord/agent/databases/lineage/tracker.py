@@ -18,6 +18,7 @@ from coord.agent.databases.lineage.rules import (
 )
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import Database, SynchronousMode
+from coord.agent.databases.storage.flags import Flag
 from coord.agent.settings import Identity
 from coord.core.replication import UNCOMPARED
 from coord.errors import Conflict, CoordError
@@ -133,6 +134,13 @@ class LineageTracker:
             return ""
         return UNCOMPARED
 
+    @property
+    def unproven(self) -> bool:
+        """See `rules.Unproven`."""
+        if self.verified or not (self._directory / Flag.UNSYNCED).exists():
+            return False
+        return not continuity.unchanged(self._directory)
+
     def following(
         self,
         own: History,
@@ -206,6 +214,7 @@ class LineageTracker:
             history=own,
             verified=self.verified,
             unchanged=continuity.unchanged(self._directory),
+            unproven=self.unproven,
         )
         if not group_state.has_lineage:
             # These nodes cannot report an operator's override, so a wait might never end.

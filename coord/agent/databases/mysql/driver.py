@@ -16,9 +16,11 @@ from coord.agent.databases.base import ServerDriver
 from coord.agent.databases.bootstrap import HAS_DATA
 from coord.agent.databases.checks.examination import Examination, with_set_aside
 from coord.agent.databases.mysql.checks import preflight
+from coord.agent.databases.mysql.checks.admission import MysqlAdmissions
 from coord.agent.databases.mysql.checks.examination import Examiner
 from coord.agent.databases.mysql.checks.login_probe import LoginProbe
 from coord.agent.databases.mysql.config.configuration import INIT_FILE
+from coord.agent.databases.mysql.replication import unsynced
 from coord.agent.databases.mysql.replication.context import Context, repeat
 from coord.agent.databases.mysql.replication.primary import PrimaryMonitor
 from coord.agent.databases.mysql.replication.promotion import catch_up, release_locks
@@ -70,6 +72,7 @@ class SemisyncDriver(ServerDriver):
         self._lock = DataDirectoryLock(self._server.data, PID_FILE)
         self._startup = Startup(self._context)
         self._health = Health(self._server)
+        self.admissions = MysqlAdmissions(self._server)
         self._login = LoginProbe(self._server)
         self._login_task: asyncio.Task[None] | None = None
         """Started and cancelled together with `_monitor_task`."""
@@ -128,7 +131,7 @@ class SemisyncDriver(ServerDriver):
         if role_context.term:
             self._cold_start = False
         await self._startup.run(role_context)
-        await self._server.prepare()
+        await self._server.prepare(unsynced.before_start(self._context))
 
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
@@ -160,7 +163,9 @@ class SemisyncDriver(ServerDriver):
         return isinstance(role, PrimaryMonitor) and role.is_replaceable and not self.not_serving
 
     def warnings(self) -> tuple[StatusWarning, ...]:
-        return (*filter(None, [self._login.warning]), *self.volumes.warnings)
+        role = self._role
+        large = role.large_transactions.warning if isinstance(role, PrimaryMonitor) else None
+        return (*filter(None, [self._login.warning, large]), *self.volumes.warnings)
 
     def start_faults(self) -> Iterable[Finding]:
         return preflight.start_faults(self._server.settings)
@@ -297,6 +302,7 @@ class SemisyncDriver(ServerDriver):
         if state.writable and not isinstance(self._role, PrimaryMonitor):
             log.error("the server is writable but not primary; making it read-only")
             await self._fence()
+        await unsynced.update(self._context, state)
         if isinstance(self._role, StandbyMonitor):
             # With the wait enabled, the applier would wait for standbys of its own.
             await control.enforce({**control.durability(), control.wait_variable: 0})

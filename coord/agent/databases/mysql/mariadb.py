@@ -26,7 +26,12 @@ from coord.agent.databases.mysql.server.control import (
 )
 from coord.agent.databases.mysql.server.mariadb_server import MariadbServer
 from coord.agent.databases.mysql.server.relay_logs import unapplied
-from coord.agent.databases.mysql.server.state import ReplicaStatus, ServerState, with_status
+from coord.agent.databases.mysql.server.state import (
+    UNPROVEN,
+    ReplicaStatus,
+    ServerState,
+    with_status,
+)
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.storage.volumes import why_unwritable
 from coord.agent.drivers.hooks import HookDriver
@@ -52,6 +57,7 @@ CHECKPOINT_S: Final = 15
 LOG_BASE: Final = "SELECT @@log_bin_basename AS base"
 VARIABLES: Final = (
     "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
+    "@@sync_relay_log AS sync_period, @@init_slave AS note, "
     "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
 )
 
@@ -73,6 +79,7 @@ def _by_file(replica: ReplicaStatus) -> bool:
 
 
 class MariadbControl(ReplicationControl):
+    server: MariadbServer
     read_only = "read_only"
     source_word = "master"
     replica_word = "slave"
@@ -80,12 +87,8 @@ class MariadbControl(ReplicationControl):
 
     async def read(self, endpoint: str = "") -> ServerState:
         # In this order, so that nothing is missed while it moves from the relay log to the tables.
-        replicas, (row,), status = await self.server.query_each(
-            "SHOW SLAVE STATUS",
-            VARIABLES,
-            SEMISYNC_STATUS,
-            endpoint=endpoint,
-            timeout_s=READ_TIMEOUT_S,
+        replicas, (row,), status = await self._query_state(
+            endpoint, "SHOW SLAVE STATUS", VARIABLES, SEMISYNC_STATUS
         )
         replica = ReplicaStatus(replicas[0]) if replicas else None
         applied = History.mariadb(row["applied"])
@@ -104,6 +107,8 @@ class MariadbControl(ReplicationControl):
             writable=row["read_only"] in (0, "OFF"),
             replica=replica,
             ack_enabled=bool(row["acks"]),
+            syncs_relay_log=row["sync_period"] == 1,
+            unproven=UNPROVEN in (row["note"] or ""),
         )
 
     def commits_block_clone(self, own: ServerState, session: Row) -> bool:
@@ -139,8 +144,9 @@ class MariadbControl(ReplicationControl):
             f"SET GLOBAL gtid_slave_pos = {quoted(applied)}",
             f"CHANGE MASTER TO {self.server.source_options(endpoint)}, "
             "MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
-            "START SLAVE",
         )
+        await self.server.sync_source()
+        await self.execute("START SLAVE")
 
     async def reconnect(self, endpoint: str) -> None:
         await self._accept_own_transactions(endpoint)

@@ -15,7 +15,6 @@ from coord.agent.databases.mysql.driver import SemisyncDriver
 from coord.agent.databases.mysql.server.connections import Row, error_number
 from coord.agent.databases.mysql.server.control import (
     POLL_S,
-    READ_TIMEOUT_S,
     SEMISYNC_STATUS,
     ReplicationControl,
     Variables,
@@ -23,6 +22,7 @@ from coord.agent.databases.mysql.server.control import (
 from coord.agent.databases.mysql.server.mysql_server import MysqlServer
 from coord.agent.databases.mysql.server.state import (
     RELAY_LOG_ERRORS,
+    UNPROVEN,
     ReplicaStatus,
     ServerState,
     with_status,
@@ -44,6 +44,7 @@ REPLICATION: Final = re.compile("(START|STOP|RESET|CHANGE) REPLICA")
 COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
     "SELECT @@gtid_executed AS applied, @@server_uuid AS writer, "
+    "@@sync_relay_log AS sync_period, @@init_replica AS note, "
     "NOT @@super_read_only AS writable, @@rpl_semi_sync_replica_enabled AS acks"
 )
 
@@ -65,9 +66,7 @@ class MysqlControl(ReplicationControl):
     async def read(self, endpoint: str = "") -> ServerState:
         # gtid_executed comes after the sets from which transactions move into it.
         queries = ("SHOW REPLICA STATUS", COMMITTING, VARIABLES, SEMISYNC_STATUS)
-        channels, (committing,), (row,), status = await self.server.query_each(
-            *queries, endpoint=endpoint, timeout_s=READ_TIMEOUT_S
-        )
+        channels, (committing,), (row,), status = await self._query_state(endpoint, *queries)
         replica = next((ReplicaStatus(one) for one in channels if not one["Channel_Name"]), None)
         if replica:
             pending = replica.row["Retrieved_Gtid_Set"]
@@ -83,6 +82,8 @@ class MysqlControl(ReplicationControl):
             writable=bool(row["writable"]),
             replica=replica,
             ack_enabled=bool(row["acks"]),
+            syncs_relay_log=row["sync_period"] == 1,
+            unproven=UNPROVEN in (row["note"] or ""),
         )
 
     def commits_block_clone(self, own: ServerState, session: Row) -> bool:

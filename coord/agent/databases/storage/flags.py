@@ -58,6 +58,10 @@ class Flag(StrEnum):
     """Standbys that are not listed as promotable may replicate from this MariaDB or MySQL server. A
     primary without `strict` sets it, and so does its standby with `strict`. A clone keeps it. A
     primary with `strict` clears it once it has listed them."""
+    UNSYNCED = "coord.unsynced"
+    """This MariaDB or MySQL server may have acknowledged commits that were not on its disk. It is
+    set before the server stops syncing its relay log, and cleared once it syncs again and has
+    caught up since its host booted."""
     INCOMPLETE = "coord.empty"
     """A MariaDB clone is unfinished. Only earlier releases set it, and the next clone clears it."""
     DIVERGED = "coord.astray"

@@ -18,6 +18,10 @@ async def test_the_previous_status_holds_for_a_while_if_the_nodes_are_slow(tmp_p
     control.read.return_value = ServerState(replica=Mock(lag_ms=0))
     context = Mock(server=server, control=control, now=lambda: 0)
     context.group_record.read, context.group_record.failsafe.enabled = never.wait, False
+    context.tracker.unproven = False
+    monkeypatch.setattr(
+        "coord.agent.databases.mysql.replication.standby.announce_growth", AsyncMock()
+    )
     context.events.on_standby = AsyncMock()
     monkeypatch.setattr(driver, "Context", lambda *_: context)
     for name in ("MysqlSessions", "DataDirectoryLock"):

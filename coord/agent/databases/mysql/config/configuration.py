@@ -57,6 +57,8 @@ NEW_MARIADB: Final = {
     "binlog-row-event-max-size": "262144",
 }
 """Inherited by a copy that the agent makes, and not by an adopted one."""
+APPLIERS: Final = 16
+"""Without `sync_relay_log`. They share the syncs of their commits, as the primary's sessions do."""
 PURGE_REPLICAS: Final = "slave-connections-needed-for-purge"
 """From MariaDB 11.4 on, its default keeps a standby, which has no replicas, from purging logs."""
 MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "auth_socket")
@@ -127,6 +129,10 @@ class Configuration:
                 options["mysqlx"] = "OFF"
         if not self._mysql:
             options["max-relay-log-size"] = "64M"  # relay_logs.py reads them after a restart.
+        # The other name of MariaDB's option, and the former one of MySQL's.
+        if not self._settings.sync_relay_log and "slave-parallel-workers" not in self.given:
+            name = "replica-parallel-workers" if self._mysql else "slave-parallel-threads"
+            options[name] = str(APPLIERS)
         return options
 
     def inherited(self) -> Options:
@@ -156,8 +162,9 @@ class Configuration:
         settings = self._settings
         options = {"port": str(settings.port), "bind-address": settings.listen, "sync-binlog": "1"}
         if settings.synchronous_mode != SynchronousMode.OFF:
-            # A standby acknowledges only what is on its disk.
-            options |= {"sync-relay-log": "1", "innodb-flush-log-at-trx-commit": "1"}
+            # The servers count events, so no other period covers each commit.
+            options["sync-relay-log"] = "1" if settings.sync_relay_log else "10000"
+            options["innodb-flush-log-at-trx-commit"] = "1"
         if not self._mysql:
             options["gtid-strict-mode"] = "ON"
             # Bounds STOP SLAVE when the primary's host is down.
@@ -255,12 +262,12 @@ class Configuration:
                     return str(section["event_scheduler"]["Value"])
         return self.given.get(SCHEDULER, "OFF" if f"skip-{SCHEDULER}" in self.given else None)
 
-    def write_files(self) -> None:
-        """Call before each start."""
+    def write_files(self, statements: str = "") -> None:
+        """Call before each start. The server runs `statements` before it accepts connections."""
         self.save_inherited(self._data, self.inherited())
         own = SET_SCHEDULER.sub("", self.init_statements())
         extra = f"SET sql_mode = DEFAULT;\n{own}" if own else ""
-        self.write_init_file(self._data, extra if self._mysql else FINISH_CLONE + extra)
+        self.write_init_file(self._data, statements + ("" if self._mysql else FINISH_CLONE) + extra)
         if self._mysql and (self._data / PERSISTED).exists():
             # SET PERSIST would take precedence over the command line.
             persisted = json.loads((self._data / PERSISTED).read_bytes())

@@ -38,6 +38,8 @@ class ServerSettings(Database):
     """The client certificate that the agent and replication present."""
     require_client_cert: bool = False
     """Over TCP, the agent's accounts need a certificate as well as their password."""
+    sync_relay_log: bool = True
+    """False: a standby acknowledges a commit before it is on its disk."""
     routers: tuple[str, ...] = ()
     """MariaDB only: the hosts and networks that may state a caller's address."""
 
@@ -175,8 +177,17 @@ def _read_server_settings(
     require_client_cert = table.flag("require_client_cert", False)
     if require_client_cert and "tls_cert" not in table:
         table.error("require_client_cert", "needs tls_cert, or the agents could not log in")
+    sync_relay_log = table.flag("sync_relay_log", True)
+    for name in ("sync-binlog", "innodb-flush-log-at-trx-commit"):
+        if not sync_relay_log and parse(common["options"]).get(name, "1") != "1":
+            table.error(
+                "sync_relay_log",
+                f"cannot be false unless {name} is 1, or a commit would be on no disk",
+                f"remove {name} from options",
+            )
     return {
         **common,
+        "sync_relay_log": sync_relay_log,
         "tls_cert": cert,
         "tls_key": key,
         "require_client_cert": require_client_cert,

@@ -7,7 +7,7 @@ from typing import NamedTuple, NoReturn
 
 from coord.agent.databases.bootstrap import Bootstrap
 from coord.agent.databases.lineage.group_record import GroupRecord, GroupState
-from coord.agent.databases.lineage.rules import Acks
+from coord.agent.databases.lineage.rules import Acks, Unproven
 from coord.agent.databases.lineage.tracker import LineageTracker
 from coord.agent.databases.mysql.events.scheduler import Events
 from coord.agent.databases.mysql.replication.errant_transactions import ErrantTransactions
@@ -104,6 +104,8 @@ class Context:
 
     async def _read_peer(self, address: str) -> History | None:
         state = self.peer_states[address] = await self.control.read(address)
+        if state.unproven and state.history is not None:
+            return Unproven(state.history.ranges, state.history.implied)
         return state.history
 
     async def peers(self) -> dict[str, str]:

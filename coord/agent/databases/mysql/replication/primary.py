@@ -22,6 +22,7 @@ from coord.agent.databases.mysql.replication.context import Context, repeat
 from coord.agent.databases.mysql.server.control import POLL_S, READ_TIMEOUT_S
 from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.mysql.synchronous import ack_count
+from coord.agent.databases.mysql.synchronous.large_transactions import LargeTransactions
 from coord.agent.databases.mysql.synchronous.lost_acks import LostAcks
 from coord.agent.databases.mysql.synchronous.promotable import Promotable, eligible
 from coord.agent.databases.replication.history import History
@@ -74,6 +75,7 @@ class PrimaryMonitor:
         """Reads of standbys whose results are not used yet. There is at most one for each member,
         and a slow one continues into the next cycle."""
         self._stalls = StallTimer()
+        self.large_transactions = LargeTransactions(context.control)
         self._lost_acks = LostAcks(context.address)
         self._confirmed = History()
         """What is known to be committed, or to be on a promotable standby. It only grows, and each
@@ -201,6 +203,7 @@ class PrimaryMonitor:
                 jobs.append(self._report_first_standby())
             await asyncio.gather(*jobs)
         finally:
+            self.large_transactions.close()
             for task in filter(None, (*self._probes.values(), self._confirming)):
                 task.cancel()
 
@@ -227,7 +230,10 @@ class PrimaryMonitor:
         if self._synchronous_mode == SynchronousMode.ON and {*self._promotable.listed} <= {member}:
             standbys.pop(member, None)
         acks = self._acks.value if self._acks else 1
-        listed = self._promotable.update(context.now(), own, standbys, acks)
+        large = self.large_transactions
+        addresses = {n: at for n, at in self._peers.items() if at and n in self._promotable.listed}
+        large.update(context.now(), own, standbys, addresses)
+        listed = self._promotable.update(context.now(), own, standbys, acks, large.storing)
         if self._acks:
             self._acks.update(context.now(), own, standbys, leaving=member)
             if self._acks.value != acks:
@@ -354,7 +360,7 @@ class PrimaryMonitor:
 
     def _report_commits(self, own: ServerState) -> None:
         """Any one standby can acknowledge. With `on`, only a node can end the wait for the last."""
-        waits = [own.acknowledged] if own.waiting else []
+        waits = [own.acknowledged] if own.waiting and not self.large_transactions.storing else []
         reason = STANDBY_STALLED if self._stalls.update(self._context.now(), waits) else ""
         if not own.clients and self._synchronous_mode == SynchronousMode.STRICT:
             reason = NO_SYNCHRONOUS_STANDBY

@@ -20,6 +20,7 @@ from coord.agent.databases.mysql.server.binlog import Position, files_with
 from coord.agent.databases.mysql.server.connections import error_number
 from coord.agent.databases.mysql.server.control import READ_TIMEOUT_S
 from coord.agent.databases.mysql.server.state import LOCK_WAIT, ReplicaStatus, ServerState
+from coord.agent.databases.mysql.synchronous.large_transactions import announce_growth
 from coord.agent.databases.mysql.synchronous.promotable import eligible
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.replication.replay_lag import ReplayLag
@@ -114,6 +115,7 @@ class StandbyMonitor:
             repeat(self._cycle, lambda: JOIN_CYCLE_S if self._joining() else CYCLE_S),
             repeat(self._check_last_primary, lambda: CYCLE_S),
             repeat(self._watch_events, lambda: EVENTS_CYCLE_S),
+            repeat(lambda: announce_growth(self._control), lambda: CYCLE_S),
         )
 
     async def _watch_events(self) -> None:
@@ -170,6 +172,9 @@ class StandbyMonitor:
             detail = f"it replicates from {replica.source}, which is not the primary"
         elif self._joining() and not self._listed:
             state, detail = ReplicationState.STARTING, "it is joining the primary"
+        elif own.unproven and own.ack_enabled:
+            state = ReplicationState.STARTING
+            detail = "it has restarted with an unsynced relay log, and has not caught up yet"
         elif self._lag_ms and self._blocked:
             detail = "a lock on this standby blocks replay; see SHOW PROCESSLIST"
         streaming = state is ReplicationState.STREAMING

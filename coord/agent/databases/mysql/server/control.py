@@ -6,6 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
+from pymysql.constants import CR
+
 from coord.agent.databases.mysql.config.options import canonical, sql_value
 from coord.agent.databases.mysql.server.connections import Row, error_number
 from coord.agent.databases.mysql.server.local import NEVER_MS, Server
@@ -20,6 +22,7 @@ log = logging.getLogger("coord.agent")
 
 POLL_S: Final = 0.05
 READ_TIMEOUT_S: Final = 3
+STORING_TIMEOUT_S: Final = 30
 NO_SOURCE_MS: Final = 5000
 """How long `fetch` waits for a source that sends nothing."""
 LOCK_WAIT_TIMEOUT: Final = 1205
@@ -45,6 +48,9 @@ class ReplicationControl(ABC):
         """Makes this server's commits wait for a standby."""
         self.ack_variable = f"rpl_semi_sync_{self.replica_word}_enabled"
         """Makes this server acknowledge its source's commits."""
+        self.storing: set[str] = set()
+        """The endpoints whose relay logs are known to grow; "" is this server. It is kept by
+        synchronous/large_transactions.py."""
         self._clock = clock
         self._executing = asyncio.Lock()
         """Held until the query of an `execute` has ended, even if its caller was cancelled."""
@@ -92,6 +98,21 @@ class ReplicationControl(ABC):
         """Remove these transactions from the server's history. False: that is not possible."""
         return False
 
+    async def _query_state(self, endpoint: str, *queries: str) -> list[list[Row]]:
+        """A standby may not answer until it has stored a large transaction. Each timeout leaves a
+        session waiting there."""
+        timeout_s = READ_TIMEOUT_S
+        while True:
+            try:
+                return await self.server.query_each(
+                    *queries, endpoint=endpoint, timeout_s=timeout_s
+                )
+            except Unavailable as error:
+                if endpoint not in self.storing or error_number(error) != CR.CR_SERVER_LOST:
+                    raise
+            timeout_s = STORING_TIMEOUT_S
+            await asyncio.sleep(POLL_S)
+
     async def execute(self, *statements: str | bytes) -> None:
         """Run statements in the order of the calls. A cancelled call continues on the server, and
         must not take effect after those of the member's next role."""
@@ -116,7 +137,7 @@ class ReplicationControl(ABC):
         fixed: Variables = {}
         if settings.synchronous_mode != SynchronousMode.OFF:
             defaults["innodb_flush_log_at_trx_commit"] = 1
-            if not settings.nosync:
+            if settings.sync_relay_log and not settings.nosync:
                 defaults["sync_relay_log"] = 1
             prefix = f"rpl_semi_sync_{self.source_word}"
             fixed = {

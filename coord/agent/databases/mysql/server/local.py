@@ -121,8 +121,9 @@ class Server:
 
     # ---- process ----
 
-    async def prepare(self) -> None:
-        """Finish an interrupted replacement, and write the files that the server starts with."""
+    async def prepare(self, statements: str = "") -> None:
+        """Finish an interrupted replacement, and write the files that the server starts with. It
+        runs `statements` before it accepts connections."""
         await self.directory.recover()
         if file := self.settings.config_file:  # The server reads it as it is now.
             with suppress(ValueError):
@@ -130,13 +131,18 @@ class Server:
                 self._configuration.set_file_options(options)
         with self._file_errors():
             if (self.data / NAME).exists():
-                self._configuration.write_files()
+                self._configuration.write_files(statements)
                 self._reloader.record_start()
             self._command = self.settings.as_account(self._configuration.command())
 
     def command(self) -> tuple[str, ...]:
         """Valid after `prepare`. The server starts read-only and does not replicate."""
         return self._command
+
+    @property
+    def syncs_relay_log(self) -> bool:
+        """Whether the configuration has each event synced. A running server may differ."""
+        return self._configuration.overriding().get("sync-relay-log") == "1"
 
     def event_scheduler(self) -> bool | None:
         """Whether the configuration turns the event scheduler on. None: it does not say."""

@@ -1,5 +1,6 @@
 """A MariaDB server. It is cloned by loading a dump."""
 
+import asyncio
 import json
 import os
 import pwd
@@ -12,7 +13,8 @@ from coord.agent.databases.mysql.config.configuration import write_private
 from coord.agent.databases.mysql.config.layout import log_base
 from coord.agent.databases.mysql.config.options import Options, quoted
 from coord.agent.databases.mysql.config.settings import ServerSettings
-from coord.agent.databases.mysql.server.local import Server
+from coord.agent.databases.mysql.server import replica_files
+from coord.agent.databases.mysql.server.local import NAME, Server
 from coord.agent.databases.mysql.server.provisioning import Provisioner, Staging
 from coord.agent.databases.passwords import as_utf8
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
@@ -118,3 +120,13 @@ class MariadbProvisioner(Provisioner):
 class MariadbServer(Server):
     provisioner = MariadbProvisioner
     source_keyword = "Master"
+
+    async def prepare(self, statements: str = "") -> None:
+        await super().prepare(statements)
+        with self._file_errors():
+            if (self.data / NAME).exists():
+                replica_files.repair(self.settings, self._reloader.applied().options)
+
+    async def sync_source(self) -> None:
+        with self._file_errors():
+            await asyncio.to_thread(replica_files.sync, self.data, self._reloader.applied().options)

@@ -58,6 +58,8 @@ def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | 
                 first = first or one
                 servers.add(one.server)
                 last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
+            elif first and one.domain not in last:  # Applying by file position would repeat it.
+                raise StorageError("its parallel appliers were interrupted in several GTID domains")
     except (OSError, struct.error) as error:
         raise StorageError(f"cannot read its relay log: {error}") from None
     return Unapplied(first.file, first.offset, ",".join(last.values()), servers) if first else None

@@ -15,6 +15,9 @@ PURGED: Final = ("purged required binary logs", "Could not find GTID state reque
 UNKNOWN_GTID: Final = ("is not in the master's binlog", "on the master is missing the GTID")
 LOCK_WAIT: Final = re.compile("Waiting for (.* lock|table flush)")
 """The states of a thread that waits for another session, except for a row lock."""
+UNPROVEN: Final = "/* coord: unproven */"
+"""In `init_slave` or `init_replica`, where it has no effect. The servers have no variable that is
+meant for a note which other sessions can read."""
 FILTERS: Final = (
     *tuple(
         f"Replicate_{verb}_{kind}"
@@ -117,7 +120,7 @@ class ServerState:
     applied: History = field(default_factory=History)
     """On a MariaDB primary this includes commits that still wait for the disk or a standby."""
     history: History | None = None
-    """All that is on disk, applied or not. None: not known yet. Empty: it cannot be read."""
+    """All that it has stored, applied or not. None: not known yet. Empty: it cannot be read."""
     writer: str = ""
     """The server id (MariaDB) or UUID (MySQL) in the GTIDs of its own transactions."""
     term: int = 0
@@ -129,6 +132,10 @@ class ServerState:
     """It will acknowledge commits on its next connection to a source."""
     ack_active: bool = False
     """It does so on the present connection."""
+    syncs_relay_log: bool = True
+    """It syncs each event before it acknowledges it."""
+    unproven: bool = False
+    """It may have lost commits that it acknowledged; see replication/unsynced.py."""
 
     semisync: bool = False
     """Its commits wait for a standby."""

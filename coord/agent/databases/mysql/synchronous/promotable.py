@@ -9,7 +9,7 @@ listed members, and fetches what it lacks.
     off      Standbys that were connected in the last 30 seconds are listed.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from typing import Final
 
 from coord.agent.databases.mysql.server.state import ServerState
@@ -41,8 +41,8 @@ class Promotable:
         self._acknowledged: int | None = None
         """The primary's count of acknowledged commits at the previous `update`."""
         self._advanced_ms = now
-        """When that count last changed, no commit waited, or `ack_count` could still be lowered.
-        With `on`, the list is emptied STALL_MS later."""
+        """When that count last changed, no commit waited, a standby was storing, or `ack_count`
+        could still be lowered. With `on`, the list is emptied STALL_MS later."""
         self._earlier = History()
         """What the primary had at the previous `update`. A standby that has it counts as caught
         up."""
@@ -57,10 +57,13 @@ class Promotable:
         primary: ServerState,
         standbys: Mapping[str, ServerState | None],
         ack_count: int = 1,
+        storing: Set[str] = frozenset(),
     ) -> tuple[str, ...]:
         """`standbys`: all other members; None for those without a new answer. `ack_count`: how
-        many of them commits wait for. It is lowered before commits stop waiting altogether."""
+        many of them commits wait for. It is lowered before commits stop waiting altogether.
+        `storing`: see `LargeTransactions`."""
         seen = {name: at for name, at in self._seen_ms.items() if name in standbys}
+        seen |= dict.fromkeys(seen.keys() & storing, now)
         for name, standby in standbys.items():
             if standby is None:
                 continue
@@ -79,7 +82,8 @@ class Promotable:
                 for name, at in seen.items()
                 if now - at <= scaled(ABSENT_MS[self._synchronous_mode])
             }
-        if ack_count > 1 or not primary.waiting or primary.acknowledged != self._acknowledged:
+        advances = not primary.waiting or primary.acknowledged != self._acknowledged
+        if advances or storing or ack_count > 1:
             self._acknowledged, self._advanced_ms = primary.acknowledged, now
         if self._synchronous_mode == SynchronousMode.ON and now - self._advanced_ms >= scaled(
             STALL_MS

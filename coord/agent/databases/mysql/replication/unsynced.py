@@ -1,0 +1,64 @@
+"""Tells the other members when this standby may have lost commits that it acknowledged.
+
+Without `sync_relay_log`, a standby acknowledges what is only in its host's memory. After a reboot
+it is therefore unproven until it has caught up. Its server says so from its first connection on,
+so that a successor learns it together with the position, whatever its own settings are.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+from coord.agent.databases.mysql.replication.context import Context
+from coord.agent.databases.mysql.server.state import UNPROVEN, ServerState
+from coord.agent.databases.settings import SynchronousMode
+from coord.agent.databases.storage.flags import Flag
+from coord.errors import StorageError
+from coord.system.files import sync_path
+
+log = logging.getLogger("coord.agent")
+
+
+def before_start(context: Context) -> str:
+    """Return the SQL that the server must run before it accepts connections."""
+    if _acknowledges(context) and not context.server.syncs_relay_log:
+        context.server.mark(Flag.UNSYNCED)
+    return f"{_announcement(context, unproven=True)};\n" if context.tracker.unproven else ""
+
+
+async def update(context: Context, own: ServerState) -> None:
+    """Call regularly, and before the server gets the options of a reload."""
+    server = context.server
+    if _acknowledges(context) and not (own.syncs_relay_log and server.syncs_relay_log):
+        server.mark(Flag.UNSYNCED)
+    elif server.marked(Flag.UNSYNCED) and not (context.tracker.unproven or _at_risk(own)):
+        await asyncio.to_thread(_sync_files, server.data, server.relay_log_index())
+        server.mark(Flag.UNSYNCED, on=False)
+        log.info("all that it has acknowledged is on its disk")
+    if own.unproven != (unproven := context.tracker.unproven):
+        await server.query(_announcement(context, unproven=unproven))
+
+
+def _acknowledges(context: Context) -> bool:
+    return context.settings.synchronous_mode != SynchronousMode.OFF and not context.settings.nosync
+
+
+def _at_risk(own: ServerState) -> bool:
+    """A connection goes on acknowledging for a moment after a reload has turned that off."""
+    return own.ack_active and not own.syncs_relay_log
+
+
+def _announcement(context: Context, *, unproven: bool) -> str:
+    name = f"init_{context.control.replica_word}"
+    rest = f"REPLACE(IFNULL(@@GLOBAL.{name}, ''), '{UNPROVEN}', '')"
+    return f"SET GLOBAL {name} = " + (f"CONCAT('{UNPROVEN}', {rest})" if unproven else rest)
+
+
+def _sync_files(data: Path, index: Path) -> None:
+    try:
+        for name in index.read_text().splitlines() if index.exists() else ():
+            with suppress(FileNotFoundError):  # It was applied.
+                sync_path(data / name)
+    except OSError as error:
+        raise StorageError(f"cannot sync the relay log: {error}") from None
