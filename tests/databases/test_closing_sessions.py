@@ -106,7 +106,7 @@ class TestOnOnePrimary:
 
         def end_slowly(client):
             end(client)
-            wait_for(lambda: client not in sessions._sockets().values(), "the server closes it")
+            wait_for(lambda: client not in sessions.sockets().values(), "the server closes it")
 
         sessions._read, sessions._end = read_slowly, end_slowly
         clients = busy_clients(a, 4, 0.005)
@@ -188,7 +188,7 @@ class TestOnOnePrimary:
             monkeypatch.setattr(client_sessions, name, 60_000)
         a = primary
         with a.connect() as connection:
-            client = sessions_of(a.home)._sockets()[connection.info.backend_pid]
+            client = sessions_of(a.home).sockets()[connection.info.backend_pid]
             closing = background(close_sessions, a.home)
             wait_for(lambda: is_held(client), timeout=20)
             run(connection, "SELECT 1", "BEGIN")
@@ -205,7 +205,7 @@ class TestOnOnePrimary:
     def test_the_next_agent_releases_what_was_held(self, primary):
         a = primary
         with a.connect() as connection:
-            sockets = sessions_of(a.home)._sockets().values()
+            sockets = sessions_of(a.home).sockets().values()
             for client in sockets:
                 with suppress(ProcessLookupError):
                     client.hold_answers(on=True)
@@ -234,7 +234,7 @@ def test_a_commit_keeps_waiting_for_a_standby(make_cluster, background):
         wait_for(lambda: a.value(f"SELECT count(*) FROM {waiting}") >= 3)
         asyncio.run(close_only(idle))
     assert not wait(commits, 0).done
-    assert not any(map(is_held, sessions_of(a.home)._sockets().values()))
+    assert not any(map(is_held, sessions_of(a.home).sockets().values()))
 
 
 def is_held(client):

@@ -10,6 +10,7 @@ from coord.agent.databases.checks.examination import Examination
 from coord.agent.databases.checks.ports import why_cannot_listen
 from coord.agent.databases.lineage.group_record import GroupRecord
 from coord.agent.databases.replication.leaving import LeavingStandby
+from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import Database
 from coord.agent.databases.storage.volumes import Volumes
 from coord.agent.drivers.base import Driver, RetryLater, RoleContext
@@ -145,6 +146,10 @@ class ServerDriver(DatabaseDriver):
     wait for them again, and empties this."""
     _port_problem: str = ""
     """Why the last `_require_port` failed; empty if it passed."""
+
+    @abstractmethod
+    def client_sockets(self) -> dict[int, ClientSocket]:
+        """Blocks, so it runs in a thread. Raises OSError or ValueError."""
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         return ()

@@ -16,6 +16,7 @@ from coord.agent.databases.base import DatabaseDriver, ServerDriver
 from coord.agent.databases.checks.admission import AdmissionCheck
 from coord.agent.databases.checks.examination import Examination
 from coord.agent.databases.disk_watch import DiskWatch
+from coord.agent.databases.sessions.lost_clients import watch_clients
 from coord.agent.databases.storage.disk_probe import DiskProbe
 from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.findings import Finding
@@ -109,6 +110,7 @@ class DriverThread(DatabaseDriver):
         self._tasks: list[asyncio.Future[None]] = []
         self._add_task(self._disk.run)
         self._add_task(partial(worker.call, self._keep_publishing))
+        self._add_task(partial(worker.call, partial(watch_clients, driver.client_sockets)))
 
     async def close(self) -> None:
         self.on_change = self.on_restart = None

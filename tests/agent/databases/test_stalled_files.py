@@ -90,6 +90,7 @@ async def blocked(stall):
 
     server = Mock(prepare=step, change_role=step, not_serving="", volumes=Mock(found=[]))
     server.replication = lambda: Replication(state=ReplicationState.STREAMING, sync=SyncMode.SYNC)
+    server.client_sockets = dict
     hooks = AsyncMock(role_changes=set(RoleChange))
     driver = await DriverThread.open("a", lambda: server, hooks, SystemClock())
     yield driver, hooks

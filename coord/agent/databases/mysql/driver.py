@@ -32,6 +32,7 @@ from coord.agent.databases.mysql.server.health import CONNECTION_LIMITS, Health
 from coord.agent.databases.mysql.server.local import PID_FILE
 from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.mysql.start.startup import Startup
+from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectoryLock
 from coord.agent.databases.storage.flags import Flag
@@ -246,6 +247,9 @@ class SemisyncDriver(ServerDriver):
         if not self.volumes.problem:
             sessions = MysqlSessions(self._server, self._clock)
             self._overdue = await sessions.wait_for_transactions(self.lease_tracker)
+
+    def client_sockets(self) -> dict[int, ClientSocket]:
+        return MysqlSessions(self._server, self._clock).sockets()
 
     async def close_sessions(self) -> None:
         overdue, self._overdue = self._overdue, frozenset()

@@ -50,6 +50,7 @@ from coord.agent.databases.postgres.start.facts import OFFLINE_S, StartFacts
 from coord.agent.databases.postgres.start.rules import RULES, Step
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.replication.timeline import ControlFile
+from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.start_plan import StartRunner
 from coord.agent.databases.storage.data_directory import POSTGRES, DataDirectoryLock
@@ -433,6 +434,9 @@ class PostgresDriver(ServerDriver):
                 monitor.checkpoint(), sessions.wait_for_transactions(self.lease_tracker)
             )
             await monitor.checkpoint()  # For what was changed during the first, which may be long.
+
+    def client_sockets(self) -> dict[int, ClientSocket]:
+        return PostgresSessions(self._server, self._context.clock).sockets()
 
     async def close_sessions(self) -> None:
         overdue, self._overdue = self._overdue, frozenset()

@@ -125,7 +125,7 @@ class ClientSessions(ABC):
         """Raises CoordError."""
 
     @abstractmethod
-    def _sockets(self) -> dict[int, ClientSocket]:
+    def sockets(self) -> dict[int, ClientSocket]:
         """Includes connections that have no session yet. Raises OSError or ValueError."""
 
     @abstractmethod
@@ -139,7 +139,7 @@ class ClientSessions(ABC):
     def restore(self) -> None:
         """Undoes what an agent has left that died in `close`."""
         with suppress(OSError, ValueError):
-            for socket in self._sockets().values():
+            for socket in self.sockets().values():
                 socket.restore()
 
     async def wait_for_transactions(self, lease: LeaseTracker | None) -> Transactions:
@@ -178,7 +178,7 @@ class ClientSessions(ABC):
 
     async def _accessible_sockets(self) -> dict[int, ClientSocket]:
         try:
-            return await asyncio.to_thread(self._sockets)
+            return await asyncio.to_thread(self.sockets)
         except (OSError, ValueError) as error:
             log.warning(
                 "this move may cut transactions, because the agent cannot access the server's "

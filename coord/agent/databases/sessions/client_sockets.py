@@ -12,7 +12,7 @@ import termios
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 from coord.system import descriptors
 
@@ -22,6 +22,29 @@ MAX_TTL: Final = 255
 TCP_INFO: Final = struct.Struct("=52xI72xQ8xI4xI44xQQ")
 """Of `struct tcp_info`: last_data_recv, bytes_received, notsent_bytes, data_segs_in, bytes_sent
 and bytes_retrans."""
+TCP_RETRIES: Final = struct.Struct("=2xBB40xI4xII")
+"""Of the same: retransmits, probes, last_data_sent, last_data_recv and last_ack_recv."""
+KEEPALIVE_OPTIONS: Final = (4, 5, 6)
+"""TCP_KEEPIDLE, TCP_KEEPINTVL and TCP_KEEPCNT. Python on macOS lacks the first name."""
+
+
+class Keepalive(NamedTuple):
+    idle_s: int
+    interval_s: int
+    probes: int
+
+    @property
+    def limit_s(self) -> int:
+        return self.idle_s + self.interval_s * self.probes
+
+    @classmethod
+    def of(cls, connection: socket.socket) -> Self:
+        return cls(*(connection.getsockopt(socket.SOL_TCP, one) for one in KEEPALIVE_OPTIONS))
+
+    @classmethod
+    def of_system(cls) -> Self:
+        with socket.socket() as unused:
+            return cls.of(unused)
 
 
 @dataclass(frozen=True)
@@ -71,6 +94,26 @@ class ClientSocket:
             (unread,) = struct.unpack("i", fcntl.ioctl(connection, termios.FIONREAD, bytes(4)))
         silent_ms, received, unsent, packets, sent, resent = TCP_INFO.unpack(info)
         return Traffic(received, unread, sent - resent + unsent, unsent, packets, silent_ms)
+
+    def keepalive(self) -> Keepalive:
+        with self._open() as connection:
+            return Keepalive.of(connection)
+
+    def set_keepalive(self, keepalive: Keepalive) -> None:
+        with self._open() as connection:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in zip(KEEPALIVE_OPTIONS, keepalive, strict=True):
+                connection.setsockopt(socket.SOL_TCP, option, value)
+
+    def unreachable_ms(self) -> int:
+        """Since the client's host last answered, if it has ignored several packets, or else 0. The
+        host of a client that only does not read still answers each one."""
+        with self._open() as connection:
+            info = connection.getsockopt(socket.SOL_TCP, socket.TCP_INFO, TCP_RETRIES.size)
+        resent, probes, sent_ms, *received_ms = TCP_RETRIES.unpack(info)
+        silent_ms: int = min(received_ms)
+        # An answer that accepts no data does not reset the count of retransmissions.
+        return silent_ms if probes > 2 or (resent > 2 and sent_ms < silent_ms) else 0
 
     def hold_answers(self, *, on: bool) -> None:
         """The kernel keeps the last packet of what the server writes, for at most about 200 ms."""

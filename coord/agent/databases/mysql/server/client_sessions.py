@@ -103,7 +103,7 @@ class MysqlSessions(ClientSessions):
         found = INNODB_TRANSACTION.findall(row["Status"])
         return {hash(one): Session(State.RUNNING, one[0]) for one in found}
 
-    def _sockets(self) -> dict[int, ClientSocket]:
+    def sockets(self) -> dict[int, ClientSocket]:
         if self._instrumented is False:
             log.warning(
                 "this move may cut transactions, because the performance schema does not show "

@@ -59,7 +59,7 @@ class PostgresSessions(ClientSessions):
             sessions[pid] = Session(State.RUNNING) if session.idle and is_running(pid) else session
         return sessions
 
-    def _sockets(self) -> dict[int, ClientSocket]:
+    def sockets(self) -> dict[int, ClientSocket]:
         parent = int((self._server.data / PID_FILE).read_bytes().partition(b"\n")[0])
         children = Path(f"/proc/{parent}/task/{parent}/children").read_text().split()
         found, denied = {}, None

@@ -1,0 +1,40 @@
+"""Closes the connections of clients whose host is lost, so that their sessions release their locks.
+
+A server would keep such a session for two hours, or for 15 minutes if it has sent an answer. Its
+own options do not suffice: MySQL has none, and PostgreSQL's tcp_user_timeout also cuts a live
+client that pauses while it reads a result.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from coord.agent.databases.sessions.client_sockets import ClientSocket, Keepalive
+
+CYCLE_S: Final = 5.0
+KEEPALIVE: Final = Keepalive(idle_s=15, interval_s=5, probes=4)
+
+Sockets = Callable[[], Mapping[int, ClientSocket]]
+
+
+async def watch_clients(sockets: Sockets) -> None:
+    """`sockets` raises OSError or ValueError while the server is down or may not be accessed."""
+    while True:
+        await asyncio.sleep(CYCLE_S)
+        with suppress(OSError, ValueError):
+            await asyncio.to_thread(close_lost, sockets)
+
+
+def close_lost(sockets: Sockets) -> None:
+    """The kernel's probes end a quiet connection. It sends none while data waits for the client, so
+    this applies the same limit then."""
+    system = Keepalive.of_system()
+    for socket in sockets().values():
+        with suppress(OSError):
+            keepalive = socket.keepalive()
+            # Other values than the system's are the operator's choice, or were set here.
+            if keepalive == system and keepalive.limit_s > KEEPALIVE.limit_s:
+                socket.set_keepalive(keepalive := KEEPALIVE)
+            if socket.unreachable_ms() >= keepalive.limit_s * 1000:
+                socket.shut_down()
