@@ -79,6 +79,7 @@ class Database:
                         "backup",
                         io.BytesIO() if self.kind == "postgres" else _dump_program(),
                         draft,
+                        (files("coord.deployment") / "spool.py").read_text(),
                     )
                     draft.flush()
                     os.fsync(draft)

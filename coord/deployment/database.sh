@@ -19,6 +19,9 @@ if [[ $kind == postgres ]]; then
   client=(psql --no-psqlrc --quiet --no-password --set ON_ERROR_STOP=1)
   # A planned move does not wait for a session with the agents' name.
   dump=(env PGAPPNAME=coord-agent pg_dump --no-password --format=custom --no-subscriptions)
+  blocked=(--no-align --tuples-only --command "SELECT 1 FROM pg_stat_activity one, pg_stat_activity dump
+    WHERE one.wait_event_type = 'Lock' AND dump.application_name = 'coord-agent'
+    AND dump.datname = current_database() AND dump.pid = ANY(pg_blocking_pids(one.pid))")
 else
   PATH=${programs:-/usr/bin}:$PATH
   export MYSQL_PWD=$password
@@ -27,6 +30,9 @@ else
   [[ $kind == mysql ]] || login+=(--skip-ssl)
   client=("$kind" "${login[@]}" --batch --skip-column-names --binary-mode)
   dump=(dump_mysql)
+  # These servers do not tell who holds a lock.
+  blocked=(-e "SELECT 1 FROM information_schema.processlist
+    WHERE state RLIKE '^Waiting for (table|schema|backup)' AND time >= 2")
   # The agents' account could write to a standby.
   if [[ $("${client[@]}" -e 'SELECT @@read_only + 0' </dev/null) != 0 ]]; then
     echo "this server is not the primary" >&2
@@ -59,8 +65,10 @@ session() {
   esac
 }
 
+# The argument is the text of spool.py.
 backup() {
-  "${dump[@]}"
+  "${dump[@]}" |
+    PATH=/opt/coord/bin:$PATH python3 -I -c "$1" /var/tmp "$data" "${client[@]}" "${blocked[@]}"
 }
 
 # The input is a ZIP archive of the package coord.sqldump.

@@ -25,6 +25,11 @@ LOAD_SETTINGS: Final = (
 WORD: Final = rf'(?:{QUOTED}|"[^"]+"|[\w$]+)'
 QUALIFIER: Final = re.compile(rf"(?i)(\b(?:TRIGGER|EXISTS|ON)\b\s*){WORD}\s*\.")
 ROW_COLUMN: Final = re.compile(rf'(?i){STRING}|\b(?:NEW|OLD)[`"]?\.({WORD})')
+REFUSED: Final = (
+    "routine_type = 'FUNCTION' AND sql_data_access IN ('CONTAINS SQL', 'MODIFIES SQL DATA') "
+    "AND is_deterministic = 'NO' AND @@log_bin AND NOT @@log_bin_trust_function_creators"
+)
+REFUSAL: Final = 'a restore would refuse it; add the option "log-bin-trust-function-creators=ON"'
 
 
 class Programs:
@@ -37,16 +42,9 @@ class Programs:
         )
 
     def routines(self) -> Iterator[str]:
-        unsafe = (
-            "is_deterministic = 'NO' AND sql_data_access IN ('CONTAINS SQL', 'MODIFIES SQL DATA') "
-            "AND @@log_bin AND NOT @@log_bin_trust_function_creators"
-        )
-        for kind, name, refused in self._list("routine", f"routine_type, routine_name, {unsafe}"):
-            if kind == "FUNCTION" and refused == "1":
-                raise DumpError(
-                    f"cannot copy {Name(self._database, name)}: the server would not create this "
-                    'function again; add "log-bin-trust-function-creators=ON" to the options'
-                )
+        for kind, name, refused in self._list("routine", f"routine_type, routine_name, {REFUSED}"):
+            if refused == "1":
+                raise DumpError(f"cannot copy {Name(self._database, name)}: {REFUSAL}")
             yield self._create(kind, name)
 
     def definer_functions(self) -> list[Name]:

@@ -87,9 +87,9 @@ class Session:
 
     def __init__(self, login: dict[str, Any], mark: str) -> None:
         self._mark = mark
-        password = os.environb.get(b"MYSQL_PWD", b"")
+        login = {"password": os.environb.get(b"MYSQL_PWD", b""), **login}
         connection: Any = pymysql.connect(
-            **login, password=password, autocommit=True, use_unicode=False, read_timeout=3600
+            **login, autocommit=True, use_unicode=False, read_timeout=3600
         )
         if login.get("ssl") and not connection.server_capabilities & CLIENT.SSL:
             raise DumpError("the server offers no TLS")  # Older versions of PyMySQL continue.

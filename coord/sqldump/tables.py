@@ -98,14 +98,13 @@ class Table:
     def versioned(self) -> bool:
         return self.kind == "SYSTEM VERSIONED"
 
+    @property
+    def source(self) -> str:
+        return f"{self.name} FOR SYSTEM_TIME ALL" if self.versioned else str(self.name)
+
 
 def definition(session: Session, table: Table) -> str:
-    if table.versioned:
-        _check_history(session, table)
-    if table.engine == "S3":
-        raise DumpError(
-            f"cannot copy {table.name}: an S3 table cannot be filled; change its engine"
-        )
+    check_kind(session, table)
     kind = "SEQUENCE" if table.kind == "SEQUENCE" else "TABLE"
     text = session.query(f"SHOW CREATE {kind} {table.name}")[0][1]
     text = with_local_sequences(text, table.name.database)
@@ -116,7 +115,11 @@ def definition(session: Session, table: Table) -> str:
     return f"{text};\n"
 
 
-def _check_history(session: Session, table: Table) -> None:
+def check_kind(session: Session, table: Table) -> None:
+    if table.engine == "S3":
+        raise DumpError(f"cannot copy {table.name}: S3 tables cannot be filled; change its engine")
+    if not table.versioned:
+        return
     variables = "SHOW VARIABLES LIKE 'system_versioning_insert_history'"
     if any(one.generated in PERIOD and one.type != "timestamp" for one in table.columns):
         cause = "it is versioned by transaction ids; version it by timestamps"
@@ -185,9 +188,8 @@ def rows(session: Session, table: Table, verb: str = "INSERT") -> Iterator[str]:
         formatters.append(decode)
     names = ",".join(identifier(one.name) for one in long + short)
     insert = f"{verb} INTO {identifier(table.name.own)} ({names}) VALUES\n"
-    source = f"{table.name} FOR SYSTEM_TIME ALL" if table.versioned else str(table.name)
     batch, size = [], 0
-    for row in session.stream(f"SELECT {','.join(selected) or 1} FROM {source}"):
+    for row in session.stream(f"SELECT {','.join(selected) or 1} FROM {table.source}"):
         if short and row[-1] is None:
             raise DumpError(f"cannot copy {table.name}: raise max_allowed_packet to at least 1M")
         pairs = zip(formatters, row, strict=False)
@@ -203,12 +205,11 @@ def rows(session: Session, table: Table, verb: str = "INSERT") -> Iterator[str]:
             batch, size = [], 0
     if batch:
         yield insert + ",\n".join(batch) + ";\n"
-    yield _recompute(session, table, source)
+    yield recompute(session, table, table.source)
 
 
-def _recompute(session: Session, table: Table, source: str) -> str:
-    """Rows are loaded in UTC, but a stored column such as DATE(a_timestamp) was computed in the
-    time zone of its writer. Returns the statements that compute it in the server's zone."""
+def zoned_columns(session: Session, table: Table) -> list[tuple[str, str]]:
+    """The stored columns that may depend on a time zone, each with its expression."""
     zoned = ["unix", *(identifier(one.name) for one in table.columns if one.type == "timestamp")]
     equal = []
     for one in table.columns:
@@ -216,7 +217,13 @@ def _recompute(session: Session, table: Table, source: str) -> str:
             value = one.generated if session.mariadb else re.sub(r"\\(.)", r"\1", one.generated)
             conversion = one.type if one.type in ("date", "time") else ""
             equal.append((identifier(one.name), f"{conversion}({value})"))
-    if not equal:
+    return equal
+
+
+def recompute(session: Session, table: Table, source: str) -> str:
+    """Rows are loaded in UTC, but a stored column such as DATE(a_timestamp) was computed in the
+    time zone of its writer. Returns the statements that compute it in the server's zone."""
+    if not (equal := zoned_columns(session, table)):
         return ""
     ((zone,),) = session.query("SELECT @@GLOBAL.time_zone")
 

@@ -10,7 +10,6 @@ import pymysql
 from coord.sqldump.session import (
     QUOTED,
     STRING,
-    DumpError,
     Name,
     Session,
     copying,
@@ -29,12 +28,12 @@ FUNCTION: Final = rf"(?:({QUOTED})\.)?({QUOTED})\("
 NO_REFERENCE: Final = (
     rf"{STRING}|{QUOTED}|extract\(\w+ from|trim\((?:both|leading|trailing) .*? from"
 )
-NEEDS_REAL_TABLES: Final = re.compile(
-    r"\b((USE|FORCE|IGNORE) INDEX|FOR SYSTEM_TIME|PARTITION \(|collate "
-    r"|against |range between (?!unbounded preceding +and +(current|unbounded))"
-    r"|(next|last|set)val\()",
-    re.IGNORECASE,
+MISSING: Final = "coord missing"
+IGNORING_ERRORS: Final = (
+    "DELIMITER ;;\nCREATE PROCEDURE coord_try() BEGIN DECLARE EXIT HANDLER FOR SQLEXCEPTION DO 0; ",
+    " END;;\nDELIMITER ;\nCALL coord_try();\nDROP PROCEDURE coord_try;",
 )
+COLUMNS_MAX: Final = 1000
 DEFINER: Final = rf" DEFINER={QUOTED}(@(?:{QUOTED}|``))?"
 
 Use = Callable[[str], str]
@@ -48,17 +47,18 @@ class View:
     charset: str
     collation: str
     broken: bool
+    exact: bool = True
 
     def references(self, pattern: str) -> set[Name]:
         found = re.findall(f"{pattern}|{NO_REFERENCE}", self.text)
         return {Name(unquoted(db) or self.name.database, unquoted(own)) for db, own in found if own}
 
-    def create(self, *, with_definer: bool = True) -> str:
+    def create(self, before: str = "", after: str = "", *, with_definer: bool = True) -> str:
         text = self.text if with_definer else re.sub(DEFINER, "", self.text, count=1)
         text = with_local_sequences(text, self.name.database)
         return (
             f"SET character_set_client = {self.charset}, collation_connection = {self.collation};\n"
-            f"CREATE OR REPLACE{text.removeprefix('CREATE')};\nSET NAMES utf8mb4;\n"
+            f"{before}CREATE OR REPLACE{text.removeprefix('CREATE')};{after}\nSET NAMES utf8mb4;\n"
         )
 
 
@@ -74,9 +74,12 @@ def read(session: Session, name: Name) -> View:
         if not warnings & {INVALID_VIEW, NO_DEFINER}:
             return View(name, text, charset, collation, broken=False)
         view = _from_catalog(session, name, broken=INVALID_VIEW in warnings)
-    if view.text.count("?") > text.count("?"):
-        raise DumpError(f"cannot read the broken view {name}: repair it or drop it")
-    return view
+    if view.text.count("?") <= text.count("?"):
+        return view
+    # A view that runs with its caller's privileges works without its definer.
+    if not view.broken and " SQL SECURITY INVOKER VIEW " in text:
+        return View(name, text, charset, collation, broken=False)
+    return replace(view, text=text, broken=True, exact=False)
 
 
 def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
@@ -85,15 +88,13 @@ def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
         "/*M! , algorithm */ FROM information_schema.views "
         f"WHERE table_schema = {literal(name.database)} AND table_name = {literal(name.own)}"
     )
-    if not query:
-        raise DumpError(f"cannot read the view {name}: repair it or drop it")
     account = "@".join(identifier(part) for part in definer.rsplit("@", 1) if part)
     text = (
         f"CREATE ALGORITHM={''.join(algorithm) or 'UNDEFINED'} DEFINER={account} "
         f"SQL SECURITY {security} VIEW {identifier(name.own)} AS {query}"
     )
     text += "" if check == "NONE" else f" WITH {check} CHECK OPTION"
-    view = View(name, text, "utf8mb4", collation, broken)
+    view = View(name, text, "utf8mb4", collation or "binary", broken or not query, bool(query))
     if any(one.database != name.database for one in view.references(TABLE)):
         return view
     own = re.escape(identifier(name.database))  # A backup may be restored under another name.
@@ -102,14 +103,16 @@ def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
 
 
 def _in_order(views: list[View]) -> list[View]:
-    """Each view comes after those that it uses."""
+    """Each view comes after those that it uses, and is broken if one of those is."""
     left = {view.name: view for view in views}
+    broken = {view.name for view in views if view.broken}
 
     def visit(name: Name) -> Iterator[View]:
         if view := left.pop(name, None):
             for used in sorted(view.references(TABLE)):
                 yield from visit(used)
-            yield view
+                broken.update([name] if used in broken else [])
+            yield replace(view, broken=name in broken)
 
     return [one for view in views for one in visit(view.name)]
 
@@ -117,7 +120,7 @@ def _in_order(views: list[View]) -> list[View]:
 def working(views: list[View], use: Use, definer_functions: list[Name]) -> Iterator[str]:
     """No view can be built on a view or function whose definer is missing or lacks privileges, so
     definers take effect afterwards."""
-    ordered = _in_order([view for view in views if not view.broken])
+    ordered = [view for view in _in_order(views) if not view.broken]
     called = {name.own.lower() for view in ordered for name in view.references(FUNCTION)}
     alter = [
         f"{use(name.database)}ALTER FUNCTION {identifier(name.own)} SQL SECURITY"
@@ -144,22 +147,27 @@ def _function(view: View, name: Name) -> str:
 
 def broken(views: list[View], use: Use, databases: Collection[str]) -> Iterator[str]:
     """The server creates only valid views. So these statements run while the databases are empty,
-    and create placeholders for all that a view uses."""
-    for view in reversed(_in_order([view for view in views if view.broken])):
+    and create placeholders for what a view uses. If they do not suffice, the view's substitute
+    remains: it fails too, keeps the definition as text, and can be dropped by replication."""
+    created = set()
+    for view in reversed([view for view in _in_order(views) if view.broken]):
+        created.add(view.name)
         words = re.findall(rf"{STRING}|AS {QUOTED}|({QUOTED})", view.text)
-        names = {word.lower(): word for word in words if word}
-        columns = ", ".join(f"{one} TEXT" for one in names.values() if not one.endswith(" `"))
-        placeholders = [("TABLE", name, f"({columns})") for name in view.references(TABLE)]
-        placeholders += [
-            ("FUNCTION", name, _function(view, name)) for name in view.references(FUNCTION)
-        ]
-        if NEEDS_REAL_TABLES.search(re.sub(f"{STRING}|{QUOTED}", "", view.text)) or any(
-            name == view.name or name.database not in databases or name.database == "mysql"
-            for _, name, _ in placeholders
-        ):
-            raise DumpError(f"cannot copy the broken view {view.name}: repair it or drop it")
-        for kind, name, rest in placeholders:
+        names = {word.lower(): word for word in words if re.fullmatch("`.{0,63}[^ ]`", word)}
+        columns = ", ".join([f"{one} TEXT" for one in names.values()][:COLUMNS_MAX])
+        used = (view.references(TABLE) - created) | {Name(view.name.database, MISSING)}
+        needed = [("TABLE", name, f"({columns})") for name in used]
+        needed += [("FUNCTION", name, _function(view, name)) for name in view.references(FUNCTION)]
+        # Only a clone, whose statements select databases, may create other ones.
+        absent = {n.database for _, n, _ in needed if use(n.database)} - {*databases, *BUILT_IN}
+        free = {*databases, *absent} - {"mysql"}
+        needed = [one for one in needed if one[1].database in free or one[1].own == MISSING]
+        yield from (f"CREATE DATABASE {identifier(one)};\n" for one in absent)
+        for kind, name, rest in needed:
             yield f"{use(name.database)}CREATE {kind} {identifier(name.own)} {rest};\n"
-        yield use(view.name.database) + view.create()
-        for kind, name, _ in placeholders:
+        yield f"{use(view.name.database)}CREATE VIEW {identifier(view.name.own)} AS "
+        yield f"SELECT {literal(view.text)} AS definition FROM `{MISSING}`;\n"
+        yield view.create(*IGNORING_ERRORS) if view.exact else ""
+        for kind, name, _ in needed:
             yield f"{use(name.database)}DROP {kind} {identifier(name.own)};\n"
+        yield from (f"DROP DATABASE {identifier(one)};\n" for one in absent)

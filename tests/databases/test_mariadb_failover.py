@@ -42,9 +42,11 @@ async def test_a_failed_clone_is_retried() -> None:
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        # The dump refuses a broken view that also uses a system table.
-        pair.query(first, "CREATE VIEW shop.broken AS SELECT 1 FROM shop.payments, mysql.db")
-        pair.query(first, "RENAME TABLE shop.payments TO shop.paid")
+        pair.query(  # The dump refuses this table.
+            first,
+            "CREATE TABLE shop.h (a bigint unsigned AS ROW START, z bigint unsigned AS ROW END, "
+            "n int, PERIOD FOR SYSTEM_TIME (a, z)) WITH SYSTEM VERSIONING",
+        )
         await pair.kill_host(second)
         shutil.rmtree(pair.folder / second / "data")
         await pair.restart_host(second)
@@ -53,7 +55,7 @@ async def test_a_failed_clone_is_retried() -> None:
             return "cloning failed" in pair.log(second)
 
         await until(clone_failed)
-        pair.query(first, "DROP VIEW shop.broken")
+        pair.query(first, "DROP TABLE shop.h")
         assert await pair.wait_until_healthy() == first
 
 
