@@ -14,6 +14,7 @@ from coord.core.planning.moves import FORCED_MS
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
 from coord.core.planning.ranking import DEGRADED, FAILED
 from coord.core.planning.requests import failover, may_yet_object
+from coord.core.replication import Replication, ReplicationState
 from coord.core.serving import slot_state
 from coord.core.slo import summarize_delays
 from coord.core.state import Cause, Failback, FailoverMode, Group
@@ -208,8 +209,14 @@ def test_an_owner_that_stays_failing_is_asked_to_release(recovers):
         # A database in crash recovery does not know its position, and may have the most commits.
         lambda cluster: (set_heirs(cluster), cluster.report("b", progress=5)),
         lambda cluster: (cluster.report("a", progress=6), cluster.report("b", progress=5)),
+        lambda cluster: (
+            set_heirs(cluster, "a", "b"),
+            cluster.report(
+                "b", replication=Replication(state=ReplicationState.STREAMING, lag_ms=60_000)
+            ),
+        ),
     ],
-    ids=["paused", "failed", "degraded", "no heir", "unknown position", "behind"],
+    ids=["paused", "failed", "degraded", "no heir", "unknown position", "behind", "backlog"],
 )
 def test_the_slot_stays_unless_another_member_can_serve_with_all_the_data(obstacle):
     cluster = Cluster(serve_timeout_ms=TIMEOUT_MS)

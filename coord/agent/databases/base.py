@@ -154,6 +154,9 @@ class ServerDriver(DatabaseDriver):
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         return ()
 
+    def _waits_for_disk(self) -> bool:
+        return self.disk is not None and self.disk.explains_failures
+
     async def _require_port(self, settings: Database) -> None:
         """For `prepare`, which is then repeated until the server can listen."""
         self._port_problem = await asyncio.to_thread(why_cannot_listen, settings)

@@ -104,7 +104,7 @@ class DriverThread(DatabaseDriver):
         driver.on_change, driver.on_restart = self._publish, self._forward_restart
         probe = DiskProbe(lambda: driver.volumes.found, clock)
         self._disk = DiskWatch(member, probe, driver.group_record, clock)
-        self.disk = self._disk.rule
+        self.disk = driver.disk = self._disk.rule
         self._reachability = ReachabilityCheck(member)
         self._admission = AdmissionCheck(member, driver.admissions)
         self._tasks: list[asyncio.Future[None]] = []

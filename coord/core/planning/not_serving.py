@@ -1,7 +1,14 @@
 """The rules for taking a slot from an owner that stays starting or failing."""
 
 from coord.core.ids import MonoMs, SlotIndex, Term, WallMs
-from coord.core.planning.ranking import FAILED, HEALTHY, NO_REPORT, Candidate, why_unfit
+from coord.core.planning.ranking import (
+    FAILED,
+    HEALTHY,
+    LARGE_LAG_MS,
+    NO_REPORT,
+    Candidate,
+    why_unfit,
+)
 from coord.core.planning.view import View
 from coord.core.serving import owner_serves
 from coord.core.state import Group, Session, Slot
@@ -66,8 +73,8 @@ def may_replace(view: View, group: Group, owner: Session, candidate: Candidate) 
         return False
     if candidate.session.not_serving:
         return False
-    if group.heirs:
-        return True
+    if group.heirs:  # The owner may be applying a backlog that this member has too.
+        return report.lag_ms <= LARGE_LAG_MS
     own = view.reports.get(owner.handle, NO_REPORT)
     if own.progress < 0:
         return not (group.data or own.replication or report.progress >= 0)

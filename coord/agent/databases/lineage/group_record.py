@@ -35,7 +35,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
-from coord.interfaces import Clock, NodeMs
+from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 from coord.system.timeouts import scaled
 
@@ -45,8 +45,6 @@ TIMEOUT_MS = 5_000
 SLACK = " slack "
 """Appended to the position, so that an agent without quorum commit cannot read the record. It would
 take any promotable standby for complete."""
-GIVE_UP_INTERVAL_MS = 300_000
-"""A member gives up at most one stalled promotion in this time."""
 SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
 
@@ -106,8 +104,6 @@ class GroupRecord:
         self._sequence = 0
         """Numbers the writes of the lineage, so that a delayed one cannot replace a later one. It
         only grows, and is at least the highest number that a response has shown."""
-        self._may_give_up_at_ms = NodeMs(0)
-        """Set when a promotion is given up. Until this time, no other is."""
         self._group = identity.group
         self._clock = clock
         self._rng = SystemRandomSource()
@@ -146,25 +142,6 @@ class GroupRecord:
         members = await self.members()
         values = (one.settings.get("synchronous", "") for one in members if one.id == member)
         return next(values, "")
-
-    async def should_give_up_promotion(self) -> bool:
-        """Whether this owner should give up a stalled promotion. Not twice in a row: if the cause
-        is common to all members, none would wait long enough for it to pass."""
-        if (now := self._clock.node_ms()) < self._may_give_up_at_ms:
-            return False
-        try:
-            promotable = (await self.read()).promotable
-            members = await self.client.members(self._group)
-        except CoordError:
-            return False
-        found = any(
-            one.state == "live" and one.health != "failed"
-            for one in members
-            if one.member in promotable and not (one.slots or one.nofailover or one.drained)
-        )
-        if found:
-            self._may_give_up_at_ms = now + GIVE_UP_INTERVAL_MS
-        return found
 
     async def set_promotable(
         self, slot: int, term: int, data: str, promotable: tuple[str, ...]

@@ -17,21 +17,26 @@ from coord.agent.databases.bootstrap import HAS_DATA
 from coord.agent.databases.checks.examination import Examination, with_set_aside
 from coord.agent.databases.mysql.checks import preflight
 from coord.agent.databases.mysql.checks.admission import MysqlAdmissions
+from coord.agent.databases.mysql.checks.copies import CopyCheck
 from coord.agent.databases.mysql.checks.examination import Examiner
 from coord.agent.databases.mysql.checks.login_probe import LoginProbe
 from coord.agent.databases.mysql.config.configuration import INIT_FILE
 from coord.agent.databases.mysql.replication import unsynced
+from coord.agent.databases.mysql.replication.activity import ActivitySampler
 from coord.agent.databases.mysql.replication.context import Context, repeat
+from coord.agent.databases.mysql.replication.locks import release_locks
 from coord.agent.databases.mysql.replication.primary import PrimaryMonitor
-from coord.agent.databases.mysql.replication.promotion import catch_up, release_locks
+from coord.agent.databases.mysql.replication.promotion import catch_up
 from coord.agent.databases.mysql.replication.standby import StandbyMonitor
 from coord.agent.databases.mysql.server.client_sessions import MysqlSessions
 from coord.agent.databases.mysql.server.connections import error_number, rejected
 from coord.agent.databases.mysql.server.control import ReplicationControl
 from coord.agent.databases.mysql.server.health import CONNECTION_LIMITS, Health
 from coord.agent.databases.mysql.server.local import PID_FILE
+from coord.agent.databases.mysql.server.reserve import SAVED, ConnectionReserve
 from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.mysql.start.startup import Startup
+from coord.agent.databases.replication.promotion_watch import PromotionWatch
 from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectoryLock
@@ -51,6 +56,9 @@ log = logging.getLogger("coord.agent")
 MONITOR_S: Final = 0.5
 HOOK_DELAY_S: Final = 10
 """How long `on_standby` waits for replication to start."""
+INTERRUPTED: Final = (1317, 1927)
+"""The errors of a statement that `release_locks` has ended."""
+REFUSALS_MAX: Final = 10
 
 
 class SemisyncDriver(ServerDriver):
@@ -73,6 +81,18 @@ class SemisyncDriver(ServerDriver):
         self._lock = DataDirectoryLock(self._server.data, PID_FILE)
         self._startup = Startup(self._context)
         self._health = Health(self._server)
+        self._reserve = ConnectionReserve(self._server)
+        self._copies = CopyCheck(self._server, clock)
+        self._server_tasks: list[asyncio.Task[None]] = []
+        """Run those two from one start of the server until the next, whatever its role."""
+        self._watch = PromotionWatch(
+            self._context.group_record,
+            clock,
+            self._waits_for_disk,
+            needs_all_data=self._server.settings.synchronous_mode == SynchronousMode.ON,
+        )
+        self._refusals = 0
+        """How many attempts at promotion in `_granted_term` have found no free connection."""
         self.admissions = MysqlAdmissions(self._server)
         self._login = LoginProbe(self._server)
         self._login_task: asyncio.Task[None] | None = None
@@ -113,7 +133,7 @@ class SemisyncDriver(ServerDriver):
     @property
     def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
-        problem = self._context.problem or self._context.bootstrap.problem
+        problem = self._context.problem or self._watch.problem or self._context.bootstrap.problem
         return self._port_problem or self.volumes.problem or problem or unchecked
 
     # ---- before the server starts ----
@@ -121,6 +141,10 @@ class SemisyncDriver(ServerDriver):
     async def prepare(self, role_context: RoleContext) -> None:
         self._stop_tasks()
         self.set_not_serving("")
+        self._watch.stop()
+        for task in self._server_tasks:
+            task.cancel()
+        self._reserve = ConnectionReserve(self._server)
         self._context.forget_server()
         self._context.tracker.marker.wait()
         self._lock.acquire()
@@ -133,9 +157,18 @@ class SemisyncDriver(ServerDriver):
             self._cold_start = False
         await self._startup.run(role_context)
         await self._server.prepare(unsynced.before_start(self._context))
+        self._server.remove(SAVED)
+        self._start_server_tasks()
+
+    def _start_server_tasks(self) -> None:
+        self._server_tasks = [
+            asyncio.create_task(self._reserve.run()),
+            asyncio.create_task(self._copies.run(lambda: isinstance(self._role, PrimaryMonitor))),
+        ]
 
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
+        self._start_server_tasks()
         MysqlSessions(self._server, self._clock).restore()
         self._cold_start = False
         self._fallback_status = None  # The previous agent's status holds until the first read.
@@ -166,7 +199,8 @@ class SemisyncDriver(ServerDriver):
     def warnings(self) -> tuple[StatusWarning, ...]:
         role = self._role
         large = role.large_transactions.warning if isinstance(role, PrimaryMonitor) else None
-        return (*filter(None, [self._login.warning, large]), *self.volumes.warnings)
+        own = (self._login.warning, self._reserve.warning, self._copies.warning, large)
+        return (*filter(None, own), *self.volumes.warnings)
 
     def start_faults(self) -> Iterable[Finding]:
         return preflight.start_faults(self._server.settings)
@@ -218,10 +252,11 @@ class SemisyncDriver(ServerDriver):
     async def _promote(self, role_context: RoleContext) -> None:
         self._run(None)
         if self._granted_term != role_context.term:  # An operator may have forced this grant.
-            self._granted_term, self._cold_start = role_context.term, False
+            self._granted_term, self._cold_start, self._refusals = role_context.term, False, 0
             self._context.set_problem("")
         if self._server.marked(Flag.INCOMPLETE):
             raise Unavailable("its copy of the data is incomplete")
+        self._watch.start(ActivitySampler(self._control).sample)
         unblocking = asyncio.create_task(release_locks(self._control))
         try:
             try:
@@ -235,13 +270,24 @@ class SemisyncDriver(ServerDriver):
         except OutcomeUnknown as error:
             raise RetryLater(error.message) from None
         except Unavailable as error:
-            if rejected(error) and error_number(error) not in CONNECTION_LIMITS:
+            if error_number(error) in CONNECTION_LIMITS:
+                self._count_refusal()
+            elif rejected(error) and error_number(error) not in INTERRUPTED:
                 raise
             raise RetryLater(error.message) from None
         finally:
             unblocking.cancel()
+        self._watch.stop()
         self._server.directory.cancel_reinit()
         self._run(primary)
+
+    def _count_refusal(self) -> None:
+        """If the server has no reserve, or clients can use it, only a restart ends them."""
+        self._refusals += 1
+        if self._refusals == REFUSALS_MAX:
+            if self._role:  # It may be writable: see `PrimaryMonitor.demote`.
+                self._server.signal(signal.SIGKILL)
+            self._restart("its clients leave no connection for the promotion")
 
     async def prepare_move(self) -> None:
         if not self.volumes.problem:

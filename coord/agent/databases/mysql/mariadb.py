@@ -14,7 +14,7 @@ from coord.agent.databases.mysql.config.options import quoted
 from coord.agent.databases.mysql.config.settings import Mariadb
 from coord.agent.databases.mysql.driver import SemisyncDriver
 from coord.agent.databases.mysql.events.scheduler import SCHEDULER
-from coord.agent.databases.mysql.replication.promotion import INTERNAL_USERS
+from coord.agent.databases.mysql.replication.locks import INTERNAL_USERS
 from coord.agent.databases.mysql.server.connections import Row, error_number, rejected
 from coord.agent.databases.mysql.server.control import (
     LOCK_WAIT_TIMEOUT,

@@ -41,6 +41,10 @@ UUID_FILE: Final = "auto.cnf"
 """A server that starts without it generates a new UUID."""
 AT_END: Final = "has read all relay log"
 REPLICATION: Final = re.compile("(START|STOP|RESET|CHANGE) REPLICA")
+LOCKED_FOR_BACKUP: Final = 3857
+"""STOP REPLICA does not wait for LOCK INSTANCE FOR BACKUP, but fails."""
+BACKUP_ATTEMPTS: Final = 120
+BACKUP_RETRY_S: Final = 0.25
 COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
     "SELECT @@gtid_executed AS applied, @@server_uuid AS writer, "
@@ -159,12 +163,21 @@ class MysqlControl(ReplicationControl):
 
     async def execute(self, *statements: str | bytes) -> None:
         """Without a channel, replication statements would start or delete the user's channels."""
-        await super().execute(
-            *(
-                f"{one} FOR CHANNEL ''" if isinstance(one, str) and REPLICATION.match(one) else one
-                for one in statements
-            )
-        )
+        own = [
+            f"{one} FOR CHANNEL ''" if isinstance(one, str) and REPLICATION.match(one) else one
+            for one in statements
+        ]
+        try:
+            for attempts_left in reversed(range(BACKUP_ATTEMPTS)):
+                try:
+                    return await super().execute(*own)
+                except Unavailable as error:
+                    if not attempts_left or error_number(error) != LOCKED_FOR_BACKUP:
+                        raise
+                self.waits_for_backup = True
+                await asyncio.sleep(BACKUP_RETRY_S)
+        finally:
+            self.waits_for_backup = False
 
     async def begin_term(self, term: int) -> None:
         await self.execute(f"SET gtid_next = '{MARKERS}:{term}'", "BEGIN", "COMMIT")

@@ -33,9 +33,11 @@ from coord.agent.databases.postgres.provisioning.clone import Cloner
 from coord.agent.databases.postgres.replication import eligibility
 from coord.agent.databases.postgres.replication.primary import PrimaryMonitor
 from coord.agent.databases.postgres.replication.promotion import (
+    activity_sampler,
     await_promotion,
     catch_up_with_standby,
     exchange_wal,
+    read_candidate,
 )
 from coord.agent.databases.postgres.replication.resumed_primary import ResumedPrimary
 from coord.agent.databases.postgres.replication.standby import StandbyMonitor
@@ -44,11 +46,13 @@ from coord.agent.databases.postgres.server.health import HealthCheck, RecoveryPr
 from coord.agent.databases.postgres.server.local import PID_FILE, Server
 from coord.agent.databases.postgres.server.lock_files import clear_reused_pids
 from coord.agent.databases.postgres.server.program_copy import ProgramCopy
+from coord.agent.databases.postgres.server.reserve import ConnectionReserve
 from coord.agent.databases.postgres.server.session import SqlSession
 from coord.agent.databases.postgres.server.state import ServerState, read_final_state
 from coord.agent.databases.postgres.start.facts import OFFLINE_S, StartFacts
 from coord.agent.databases.postgres.start.rules import RULES, Step
 from coord.agent.databases.replication.history import History
+from coord.agent.databases.replication.promotion_watch import PromotionWatch
 from coord.agent.databases.replication.timeline import ControlFile
 from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode
@@ -110,6 +114,8 @@ class PostgresDriver(ServerDriver):
         self._archive = ArchiveMonitor(self._context)
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
+        self._reserve = ConnectionReserve(server, clock)
+        self._watch = PromotionWatch(self.group_record, clock, self._waits_for_disk)
         self._programs = ProgramCopy(settings)
         self._executable: Path | None = None
         """What `prepare` has chosen for the next start."""
@@ -151,7 +157,7 @@ class PostgresDriver(ServerDriver):
 
     @property
     def problem(self) -> str:  # type: ignore[override]
-        running = self._monitor.problem if self._monitor else ""
+        running = (self._monitor.problem if self._monitor else "") or self._watch.problem
         stalled = isinstance(self._monitor, StandbyMonitor) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         problem = self._port_problem or self._problem or running or self._health.problem
@@ -159,6 +165,8 @@ class PostgresDriver(ServerDriver):
 
     async def check(self) -> str:
         failure = await self._health.run()
+        if not failure:
+            self._reserve.start()
         reload_due, self._reload_due = self._reload_due, False
         if reload_due and (failure or self._health.warning):
             try:
@@ -215,6 +223,8 @@ class PostgresDriver(ServerDriver):
             self._monitor.stop()
             self._monitor.replication = None
         self._archive.stop()
+        self._watch.stop()
+        self._reserve.stop()
         self._health = HealthCheck(self._server, self._context.clock)
         await self._server.disconnect()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
@@ -378,6 +388,7 @@ class PostgresDriver(ServerDriver):
 
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
+        self._reserve.start()
         self._reload_due = True
         PostgresSessions(self._server, self._context.clock).restore()
         self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
@@ -464,7 +475,9 @@ class PostgresDriver(ServerDriver):
         with retried():
             if isinstance(monitor, StandbyMonitor):
                 monitor.candidate = True
-                state = await read_final_state(monitor.session)
+                self._reserve.note_promotion()
+                self._watch.start(activity_sampler(self._context, monitor))
+                state = await read_candidate(monitor.session)
                 if not state.in_recovery:
                     monitor.fence()
                     raise RetryLater(monitor.problem)
@@ -483,8 +496,11 @@ class PostgresDriver(ServerDriver):
                 await primary.apply_settings()
                 await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
+            self._watch.start(activity_sampler(self._context, primary))  # After a change of agent.
             with closing(SqlSession(self._server)) as session:
-                await await_promotion(self._context, session)
+                await await_promotion(self._context, session, self._watch)
+            self._reserve.note_promotion()
+        self._watch.stop()
         await self._mark(Flag.REWIND, on=False)
         await self._mark(Flag.CLONE, on=False)
         self._cloner.directory.cancel_reinit()

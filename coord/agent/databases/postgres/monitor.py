@@ -62,6 +62,10 @@ class Monitor:
         self._sessions: list[SqlSession] = []
         """Those that `stop` closes. They connect again if the monitor is started again."""
 
+    @property
+    def is_running(self) -> bool:
+        return bool(self._tasks)
+
     def stop(self) -> None:
         for task in self._tasks:
             task.cancel()

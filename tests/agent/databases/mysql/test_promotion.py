@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from coord.agent.databases.lineage.rules import PromotionDecision, PromotionStep
-from coord.agent.databases.mysql.replication import promotion
+from coord.agent.databases.mysql.replication import locks, promotion
 from coord.agent.databases.mysql.replication.context import Context
 from coord.agent.databases.mysql.server.state import ReplicaStatus, ServerState
 from coord.agent.databases.replication.history import History
@@ -36,7 +36,7 @@ def state(applied, **fields):
 async def test_row_waits_disconnect_only_clients_and_only_if_replay_stalls(
     monkeypatch, positions, killed
 ):
-    monkeypatch.setattr(promotion, "LOCK_CHECK_S", 0)
+    monkeypatch.setattr(locks, "LOCK_CHECK_S", 0)
     samples = [(SESSIONS, [{"Value": "1"}])] * len(positions)
     server = SimpleNamespace(
         settings=SimpleNamespace(role="coord"),
@@ -44,8 +44,9 @@ async def test_row_waits_disconnect_only_clients_and_only_if_replay_stalls(
         query=AsyncMock(),
     )
     control = SimpleNamespace(server=server, read=AsyncMock(side_effect=map(state, positions)))
+    control.waits_for_backup = False
     with suppress(asyncio.CancelledError):
-        await promotion.release_locks(control)
+        await locks.release_locks(control)
     assert {call.args[0] for call in server.query.await_args_list} == killed
 
 

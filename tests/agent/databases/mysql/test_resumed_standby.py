@@ -26,6 +26,7 @@ async def test_the_previous_status_holds_for_a_while_if_the_nodes_are_slow(tmp_p
     monkeypatch.setattr(driver, "Context", lambda *_: context)
     for name in ("MysqlSessions", "DataDirectoryLock"):
         monkeypatch.setattr(driver, name, Mock())
+    monkeypatch.setattr(driver.SemisyncDriver, "_start_server_tasks", Mock())
     standby = driver.SemisyncDriver(Mock(id="b"), control, Mock(), Mock())
     standby.resume(Mock(term=0))
     await asyncio.wait_for(read.wait(), 10)

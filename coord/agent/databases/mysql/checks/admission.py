@@ -9,6 +9,7 @@ from coord.agent.databases.mysql.checks.logins import TIMEOUT_S, read_accounts
 from coord.agent.databases.mysql.config.options import identifier, is_on
 from coord.agent.databases.mysql.server.connections import Row, error_number
 from coord.agent.databases.mysql.server.local import Server
+from coord.agent.databases.mysql.server.reserve import without_reserve
 from coord.api.v1.types_pb2 import Member
 from coord.errors import Unavailable
 
@@ -18,7 +19,9 @@ SELECT CONVERT(schema_name USING utf8mb4) AS name, 0 AS is_user FROM information
 WHERE schema_name NOT IN {SYSTEM}
 UNION SELECT CONVERT(user USING utf8mb4), 1 FROM mysql.db
 WHERE db NOT IN {SYSTEM} AND user != '' AND host NOT IN ('', 'localhost')"""
-LIMITS: Final = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('max_connections', 'offline_mode')"
+LIMITS: Final = """
+SHOW GLOBAL VARIABLES
+WHERE variable_name IN ('max_connections', 'max_user_connections', 'offline_mode')"""
 CONNECTED: Final = "SHOW GLOBAL STATUS LIKE 'Threads_connected'"
 NO_ACCOUNT: Final = (
     "an application's account is locked or missing there; compare mysql.user with the primary's"
@@ -65,7 +68,8 @@ class MysqlAdmissions:
         values = {row["Variable_name"]: row["Value"] for row in rows}
         if is_on(values.get("offline_mode", "OFF")):
             return "it admits only administrators; set offline_mode = OFF"
-        return FULL if int(values["Threads_connected"]) >= int(values["max_connections"]) else ""
+        limit = without_reserve(int(values["max_connections"]), int(values["max_user_connections"]))
+        return FULL if int(values["Threads_connected"]) >= limit else ""
 
     async def _query(self, address: str, query: str) -> list[Row]:
         """Keeps none of the primary's connections."""

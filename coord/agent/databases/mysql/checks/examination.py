@@ -40,6 +40,7 @@ from coord.agent.databases.mysql.config.options import (
 from coord.agent.databases.mysql.config.settings import Mysql
 from coord.agent.databases.mysql.server.connections import Row
 from coord.agent.databases.mysql.server.local import Server
+from coord.agent.databases.mysql.server.reserve import without_reserve
 from coord.api.v1.types_pb2 import PendingSetting
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.wire.diagnostics import WOULD_NOT_START
@@ -222,6 +223,8 @@ def _compared(running: Options) -> dict[str, str]:
     found = {name: running[canonical(name)] for name in COMPARED if canonical(name) in running}
     isolation = running.get("transaction-isolation") or running.get("tx-isolation", "")
     found["transaction_isolation"] = isolation
+    limits = (int(running[name]) for name in ("max-connections", "max-user-connections"))
+    found["max_connections"] = str(without_reserve(*limits))
     found["major version"] = ".".join(running["version"].split(".")[:2])
     return found
 

@@ -7,6 +7,8 @@ from coord.agent.databases.mysql.config.options import quoted
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
 
 SESSION: Final = ("SET sql_log_bin = 0", "SET NAMES utf8mb4", "SET sql_mode = ''")
+UNLIMITED: Final = 999_999
+"""A limit of connections that is never reached. With 0, the server's own would apply."""
 NO_PASSWORD: Final = (
     "authentication_string = '' AND "
     "plugin IN ('', 'mysql_native_password', 'caching_sha2_password', 'sha256_password')"
@@ -74,7 +76,7 @@ def _create(settings: ServerSettings, user: str, password: str, host: str = "%")
     account = f"{quoted(user)}@'{host}' IDENTIFIED BY {quoted(password)}"
     if settings.tls_cert and host == "%":
         account += " REQUIRE X509" if settings.require_client_cert else " REQUIRE NONE"
-    account += " ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
+    account += f" WITH MAX_USER_CONNECTIONS {UNLIMITED} ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
     if isinstance(settings, Mysql):
         account += " PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
     return [f"CREATE USER IF NOT EXISTS {account}", f"ALTER USER {account}"]

@@ -16,7 +16,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from coord.agent.databases.mysql.config.accounts import account_statements
+from coord.agent.databases.mysql.config.accounts import UNLIMITED, account_statements
 from coord.agent.databases.mysql.config.layout import LOGS, detect_options
 from coord.agent.databases.mysql.config.options import (
     PLUGINS,
@@ -242,6 +242,9 @@ class Configuration:
                 options.append(f"loose-{PURGE_REPLICAS}=0")
         options += [option for option in settings.options if canonical(option) not in managed]
         options += [f"{name}={value}" for name, value in managed.items()]
+        if not self._mysql and effective.get("max-user-connections", "0") == "0":
+            # Started with 0, MariaDB would not let reserve.py change it.
+            options.append(f"max-user-connections={UNLIMITED}")
         if effective.get(SCHEDULER, "").upper() != "DISABLED":
             options.append(f"{SCHEDULER}=OFF")  # See events/scheduler.py.
         return options

@@ -1,30 +1,13 @@
 """Brings a candidate up to date, as far as the lineage rules require for its promotion."""
 
-import asyncio
 import logging
-from contextlib import suppress
-from typing import Final
 
 from coord.agent.databases.lineage.rules import PromotionStep
 from coord.agent.databases.mysql.replication.context import Context
-from coord.agent.databases.mysql.server.connections import Row
-from coord.agent.databases.mysql.server.control import READ_TIMEOUT_S, ReplicationControl
-from coord.agent.databases.mysql.server.state import LOCK_WAIT
 from coord.agent.databases.replication.history import History
-from coord.agent.databases.replication.stalls import PROMOTION_STALL_MS
 from coord.errors import StorageError, Unavailable
-from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
-
-LOCK_CHECK_S: Final = 0.25
-IDLE_S: Final = 2
-ROW_LOCK_WAITS: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'"
-WORK: Final = """
-SHOW GLOBAL STATUS WHERE variable_name IN ('Innodb_buffer_pool_read_requests', 'Innodb_data_reads',
-  'Innodb_data_writes', 'Key_read_requests', 'Handler_update', 'Handler_delete')"""
-WORK_MIN: Final = 100
-INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
 
 async def catch_up(context: Context, term: int) -> None:
@@ -62,53 +45,6 @@ async def catch_up(context: Context, term: int) -> None:
             failed[source] = error.message
 
 
-async def release_locks(control: ReplicationControl) -> None:
-    """Run during a promotion. A client's lock, such as a backup's, would delay it
-    indefinitely. The server does not report a lock's holder, so all clients are disconnected."""
-    server = control.server
-    previously_blocked: set[int] = set()
-    previous_position: History | None = None
-    while True:
-        await asyncio.sleep(LOCK_CHECK_S)
-        try:
-            sessions, (counter,) = await server.query_each("SHOW PROCESSLIST", ROW_LOCK_WAITS)
-        except Unavailable:
-            continue
-        blocked = {
-            one["Id"]
-            for one in sessions
-            if one["User"] in (*INTERNAL_USERS, server.settings.role)
-            and LOCK_WAIT.fullmatch(one["State"] or "")
-        }
-        # The counter alone proves nothing: parallel appliers also wait for each other.
-        position = await _replay_position(control) if int(counter["Value"]) else None
-        stalled = position is not None and position == previous_position
-        if stalled or blocked & previously_blocked:
-            log.warning("a lock blocks the promotion; disconnecting clients")
-            for one in sessions:
-                if _may_disconnect(one, server.settings.role):
-                    with suppress(Unavailable):  # It may have disconnected.
-                        await server.query(f"KILL {one['Id']}")
-        previously_blocked, previous_position = blocked, position
-
-
-async def _replay_position(control: ReplicationControl) -> History | None:
-    """None if nothing is left to apply. Empty if the server does not tell."""
-    try:
-        state = await control.read()
-    except Unavailable:  # The query can wait behind a STOP REPLICA that waits for the applier.
-        return History()
-    return None if state.history and state.applied.contains(state.history) else state.applied
-
-
-def _may_disconnect(session: Row, agent: str) -> bool:
-    """Ending one of the agent's statements would fail the promotion. An idle session of its account
-    is either an operator's, which may hold the lock, or one that an agent opens again."""
-    if session["User"] == agent:
-        return bool(session["Command"] == "Sleep" and session["Time"] >= IDLE_S)
-    return session["User"] not in INTERNAL_USERS and "Binlog" not in session["Command"]
-
-
 async def _end_delay(context: Context, term: int) -> None:
     """What a delayed copy has applied cannot be undone, so decide first by what it has received."""
     state = await context.control.read()
@@ -125,7 +61,7 @@ async def _apply_relay_log(context: Context, term: int) -> History:
     if state.history is None or not state.applied.contains(state.history):
         context.set_not_serving("it is applying the transactions that it has received")
     try:
-        return await _drain(context)
+        return (await context.control.drain()).applied
     except StorageError as error:
         group_state = await context.group_record.read()
         if not group_state.is_forced(term):
@@ -133,32 +69,6 @@ async def _apply_relay_log(context: Context, term: int) -> History:
         log.warning("promoted by an operator without its relay log: %s", error.message)
         await context.control.detach()
         return (await context.control.read()).applied
-
-
-async def _drain(context: Context) -> History:
-    """Gives up if the server does not work on its relay log, and another member can take over."""
-    draining = asyncio.create_task(context.control.drain())
-    last, least, advanced_ms = None, 0, context.now()
-    try:
-        while not (await asyncio.wait([draining], timeout=1))[0]:
-            position, work = await _replay_position(context.control), await _work(context)
-            if position != last or work is None or work >= least:
-                last, least, advanced_ms = position, (work or 0) + WORK_MIN, context.now()
-            is_stalled = context.now() - advanced_ms >= scaled(PROMOTION_STALL_MS)
-            if is_stalled and await context.group_record.should_give_up_promotion():
-                context.refuse("applying its relay log makes no progress; see SHOW PROCESSLIST")
-        return draining.result().applied
-    finally:
-        draining.cancel()
-
-
-async def _work(context: Context) -> int | None:
-    """A counter that grows within a transaction too. None if it is unknown."""
-    try:
-        (rows,) = await context.server.query_each(WORK, timeout_s=READ_TIMEOUT_S)
-    except Unavailable:
-        return None
-    return sum(int(row["Value"]) for row in rows)
 
 
 def _remedy(context: Context) -> str:

@@ -6,7 +6,7 @@ import struct
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import pymysql
 from pymysql.constants import CLIENT, COMMAND, CR, ER, SERVER_STATUS
@@ -31,6 +31,7 @@ DUMP_NON_BLOCK: Final = 1
 MAX_DUMP_OFFSET: Final = 2**32 - 1
 
 Row = dict[str, Any]
+T = TypeVar("T")
 
 
 def error_number(error: Unavailable) -> int:
@@ -47,6 +48,23 @@ def rejected(error: Unavailable) -> bool:
     """Whether the server answered with an error, as opposed to a connection failure."""
     number = error_number(error)
     return number >= 1000 and not 2000 <= number < 3000
+
+
+async def in_daemon_thread(run: Callable[[], T], finish: Callable[[], None] = lambda: None) -> T:
+    """The thread calls `finish` even if a cancellation has kept it from calling `run`."""
+    future: Future[T] = Future()
+
+    def work() -> None:
+        try:
+            if future.set_running_or_notify_cancel():
+                future.set_result(run())
+        except Exception as error:
+            future.set_exception(error)
+        finally:
+            finish()
+
+    threading.Thread(target=work, daemon=True).start()
+    return await asyncio.wrap_future(future)
 
 
 class Connections:
@@ -142,20 +160,8 @@ class Connections:
             raise Unavailable(
                 f"{endpoint}: {MAX_ACTIVE_PER_ENDPOINT} earlier queries are unanswered"
             )
-        future: Future[list[list[Row]]] = Future()
-
-        def work() -> None:
-            try:
-                if future.set_running_or_notify_cancel():
-                    future.set_result(run())
-            except Exception as error:
-                future.set_exception(error)
-            finally:
-                slots.release()
-
-        threading.Thread(target=work, daemon=True).start()
         try:
-            return await asyncio.wrap_future(future)
+            return await in_daemon_thread(run, slots.release)
         except pymysql.Error as error:
             number = error.args[0] if error.args and isinstance(error.args[0], int) else 0
             tls = {"tls": "failed"} if isinstance(error.__context__, ssl.SSLError) else {}

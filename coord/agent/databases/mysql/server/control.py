@@ -51,6 +51,8 @@ class ReplicationControl(ABC):
         self.storing: set[str] = set()
         """The endpoints whose relay logs are known to grow; "" is this server. It is kept by
         synchronous/large_transactions.py."""
+        self.waits_for_backup = False
+        """A statement is being repeated, because a backup's lock makes the server refuse it."""
         self._clock = clock
         self._executing = asyncio.Lock()
         """Held until the query of an `execute` has ended, even if its caller was cancelled."""

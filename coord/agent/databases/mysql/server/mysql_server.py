@@ -29,6 +29,9 @@ NOT_CLONED: Final = (
     "NOT IN ('INNODB', 'MEMORY', 'FEDERATED', 'MRG_MYISAM', 'PERFORMANCE_SCHEMA')"
 )
 """The tables with durable rows of their own that the clone plugin does not copy."""
+OTHER_ENGINE: Final = (
+    "the clone plugin would leave it empty; change its engine to InnoDB, or set clone_command"
+)
 
 
 class MysqlProvisioner(Provisioner):
@@ -65,10 +68,7 @@ class MysqlProvisioner(Provisioner):
     async def _refuse_other_engines(self, source: str) -> None:
         for row in await self._query(source, NOT_CLONED):
             if await self._query(source, f"SELECT 1 FROM {row['name']} LIMIT 1"):
-                raise Unavailable(
-                    f"cannot copy {row['name']}: the clone plugin would leave it empty; change its "
-                    "engine to InnoDB, or set clone_command"
-                )
+                raise Unavailable(f"cannot copy {row['name']}: {OTHER_ENGINE}")
 
     async def _clone_instance(self, staging: Staging, socket: str, source: str) -> None:
         settings = self._settings

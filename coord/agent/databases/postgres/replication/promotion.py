@@ -6,22 +6,28 @@ for conflicting queries, which has no limit with max_standby_streaming_delay = -
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from typing import Final
 
 from coord.agent.databases.lineage.rules import PromotionStep
-from coord.agent.databases.postgres.monitor import Context
+from coord.agent.databases.postgres.monitor import Context, Monitor
 from coord.agent.databases.postgres.replication.eligibility import read_peer
 from coord.agent.databases.postgres.replication.standby import StandbyMonitor
-from coord.agent.databases.postgres.server.health import RecoveryProgress
+from coord.agent.databases.postgres.server.connections import sqlstate
+from coord.agent.databases.postgres.server.health import TOO_MANY_CONNECTIONS, RecoveryProgress
 from coord.agent.databases.postgres.server.session import SqlSession
 from coord.agent.databases.postgres.server.state import (
     CONFLICTS,
+    END_TRANSACTIONS,
     ServerState,
+    read_final_state,
     read_identifier,
     read_state,
+    release_replay,
 )
 from coord.agent.databases.replication.history import History
+from coord.agent.databases.replication.promotion_watch import Activity, PromotionWatch
 from coord.agent.databases.replication.stalls import PROMOTION_STALL_MS
 from coord.errors import CoordError, Unavailable
 from coord.system.timeouts import scaled
@@ -30,20 +36,12 @@ log = logging.getLogger("coord.agent")
 
 STALLED_MS: Final = 60_000
 """The limit if no other member can take over."""
-SAMPLE_MS: Final = 500
 QUERY_S: Final = 2.0
 POLL_S: Final = 0.01
 EXCHANGE_POLL_S: Final = 0.1
 PROGRESS: Final = """
 SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text,
     (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup')"""
-END_TRANSACTIONS: Final = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
-    AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')
-    AND coalesce(xact_start, '-infinity') < clock_timestamp() - interval '200 ms'"""
-"""The server does not tell which transactions conflict. Short ones, such as the agents' own, end by
-themselves."""
 
 
 async def exchange_wal(
@@ -135,35 +133,56 @@ async def _receive(context: Context, session: SqlSession, target: History) -> Se
     return state
 
 
-async def await_promotion(context: Context, session: SqlSession) -> None:
+async def read_candidate(session: SqlSession) -> ServerState:
+    """After a restart, the end of its WAL is known only once replay has got there."""
+    while (state := await read_final_state(session)).received_lsn is None and state.replay_is_held:
+        await release_replay(session, state)
+    return state
+
+
+def activity_sampler(context: Context, monitor: Monitor) -> Callable[[], Awaitable[Activity]]:
+    """No monitor runs during the last replay."""
+    recovery, stored = RecoveryProgress(context.server.data), monitor.progress
+
+    async def sample() -> Activity:
+        nonlocal stored
+        before, stored = stored, monitor.progress
+        # One record can be much work.
+        if await asyncio.to_thread(recovery.advanced) or stored != before:
+            return Activity.WORKED
+        return Activity.NONE if monitor.is_running else Activity.REPLAY_WAITED
+
+    return sample
+
+
+async def await_promotion(context: Context, session: SqlSession, watch: PromotionWatch) -> None:
     """Replay of the remaining WAL may take any time, as long as it advances."""
-    server, now = context.server, context.clock.node_ms
-    recovery, last = RecoveryProgress(server.data), None
-    advanced_ms = sampled_ms = now()
+    last = None
     while True:
         position, wait_event = last, None
-        with suppress(TimeoutError):
+        try:
             async with asyncio.timeout(scaled(QUERY_S)):
                 ((in_recovery, position, wait_event),) = await session.query(PROGRESS)
             if not in_recovery:
                 return
+        except TimeoutError:
+            pass
+        except Unavailable as error:
+            if sqlstate(error) != TOO_MANY_CONNECTIONS:
+                raise
+            await asyncio.sleep(EXCHANGE_POLL_S)
         if position != last:
             if last is not None:
                 context.set_not_serving("it is replaying the WAL that it has received")
-            last, advanced_ms = position, now()
-        elif wait_event in CONFLICTS and (ended := await server.query(END_TRANSACTIONS)):
+            last = position
+            watch.advance()
+        elif wait_event in CONFLICTS and (ended := await context.server.query(END_TRANSACTIONS)):
             log.warning("a query blocks the promotion; ended %d session(s)", len(ended))
-        elif now() >= sampled_ms + SAMPLE_MS:
-            sampled_ms = now()
-            if await asyncio.to_thread(recovery.advanced):  # One record can be much work.
-                advanced_ms = now()
-            await _limit_stall(context, now() - advanced_ms, wait_event)
+        elif watch.problem or watch.stalled_ms >= scaled(STALLED_MS):
+            cause = (
+                "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
+            )
+            raise Unavailable(
+                f"the promotion made no progress for {watch.stalled_ms // 1000} s; {cause}"
+            )
         await asyncio.sleep(POLL_S)
-
-
-async def _limit_stall(context: Context, stalled_ms: int, wait_event: str | None) -> None:
-    if stalled_ms < scaled(PROMOTION_STALL_MS):
-        return
-    if stalled_ms >= scaled(STALLED_MS) or await context.group_record.should_give_up_promotion():
-        cause = "restore_command hangs" if wait_event == "RestoreCommand" else "see the server log"
-        raise Unavailable(f"the promotion made no progress for {stalled_ms // 1000} s; {cause}")

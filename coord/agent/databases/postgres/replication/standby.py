@@ -20,6 +20,7 @@ from coord.agent.databases.postgres.server.state import (
     ServerState,
     read_final_state,
     read_state,
+    release_replay,
 )
 from coord.agent.databases.replication.replay_lag import ReplayLag
 from coord.agent.databases.replication.timeline import restores
@@ -48,6 +49,7 @@ STALLED_MS: Final = 5000
 SENDER: Final = """
 SELECT sync_state IN ('sync', 'quorum')
 FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = %s"""
+HAS_STANDBY: Final = "SELECT FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
 WAL_REMOVED: Final = """
 SELECT min(right(name, 16) COLLATE "C") > right(pg_walfile_name(%s::pg_lsn), 16)
 FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'"""
@@ -109,6 +111,8 @@ class StandbyMonitor(Monitor):
         self._advanced_ms: NodeMs | None = None
         """When replay last advanced without streaming, from local or archived WAL. None while it
         streams, or has nothing more to read."""
+        self._needed_since_ms: NodeMs | None = None
+        """Since when a new primary has had no standby, while replay is held up here."""
         self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
@@ -403,10 +407,28 @@ class StandbyMonitor(Monitor):
             lineage.observe(own.stored, primary.applied)
             self.problem = self._catch_up_problem
             if own.streaming:
+                self._needed_since_ms = None
                 server.mark(Flag.CLONE, on=False)
             if address != self._address or server.login_changed(address):
                 await self.follow(address)
+            if own.replay_is_held and own.timeline < primary.timeline:
+                await self._release_for_successor(own)
             await self._maintain_slots(own)
+
+    async def _release_for_successor(self, own: ServerState) -> None:
+        """A server follows a new primary only once it has replayed its WAL. Under `strict`, that
+        primary commits nothing until a standby does."""
+        settings, now = self._server.settings, self._context.clock.node_ms()
+        is_strict = settings.synchronous_mode == SynchronousMode.STRICT
+        if not is_strict or settings.nosync or self._is_nearby:
+            return
+        if await self._remote.query(HAS_STANDBY):
+            self._needed_since_ms = None
+        elif self._needed_since_ms is None:
+            self._needed_since_ms = now
+        elif now - self._needed_since_ms >= scaled(RECENT_MS):  # Another may be about to connect.
+            log.warning("commits wait for this standby; ending what holds up its replay")
+            await release_replay(self.session, own)
 
     async def _lacks_wal(self, own: ServerState) -> bool:
         """Whether replay has used up the local WAL, and the primary has removed what comes next."""

@@ -15,6 +15,13 @@ CONFLICTS: Final = (
     *("BufferPin", "BufferCleanup", "relation"),
 )
 """The wait events of a startup process that a query on the standby blocks."""
+END_TRANSACTIONS: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+    AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')
+    AND coalesce(xact_start, '-infinity') < clock_timestamp() - interval '200 ms'"""
+"""The server does not tell which transactions conflict. Short ones, such as the agents' own, end by
+themselves."""
 
 # A standby's timeline is that of its newest segment: pg_control trails until the next restartpoint.
 # It is read after the positions, because History tolerates only a timeline that is too new.
@@ -94,6 +101,11 @@ class ServerState:
         return self.wait_event == "RecoveryApplyDelay"
 
     @property
+    def replay_is_held(self) -> bool:
+        """By something that `release_replay` ends."""
+        return self.paused or self.wait_event in CONFLICTS
+
+    @property
     def waits_for_archive(self) -> bool:
         return self.wait_event == "RestoreCommand"
 
@@ -122,6 +134,10 @@ async def read_final_state(session: SqlSession) -> ServerState:
             return state
         last = state.applied_lsn
         await asyncio.sleep(REPLAY_POLL_S)
+
+
+async def release_replay(session: SqlSession, state: ServerState) -> None:
+    await session.query("SELECT pg_wal_replay_resume()" if state.paused else END_TRANSACTIONS)
 
 
 async def read_identifier(session: SqlSession) -> str:

@@ -1,0 +1,67 @@
+"""Keeps a connection free for the agents while clients use all others.
+
+The agents of a group can need more than `superuser_reserved_connections`. A connection that becomes
+free then counts as reserved again, so no client can take it.
+"""
+
+import asyncio
+import logging
+from typing import Final, NoReturn
+
+from coord.agent.databases.postgres.server.health import SATURATED
+from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.sessions.client_sessions import AGENT_NAME
+from coord.errors import CoordError
+from coord.interfaces import Clock
+from coord.system.timeouts import scaled
+
+log = logging.getLogger("coord.agent")
+
+INTERVAL_S: Final = 0.5
+PROMOTION_MS: Final = 30_000
+"""Covers the first connections of a new primary's monitor and of the standbys' agents."""
+END_SESSIONS: Final = f"""
+SELECT pg_terminate_backend(pid) FROM (
+  SELECT pid FROM pg_stat_activity JOIN pg_roles ON usesysid = pg_roles.oid
+  WHERE backend_type = 'client backend' AND application_name <> '{AGENT_NAME}'
+    AND backend_xid IS NULL AND CASE WHEN %s THEN pg_is_in_recovery() OR NOT rolsuper
+      ELSE state = 'idle' AND NOT rolsuper
+        AND current_setting('superuser_reserved_connections') <> '0'
+        AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = pg_stat_activity.pid) END
+  ORDER BY rolsuper, state <> 'idle', backend_start DESC LIMIT 3) chosen"""
+"""As many as the server reserves by default."""
+
+
+class ConnectionReserve:
+    """Ends idle sessions if no connection is free. For a promotion, it also ends readers."""
+
+    def __init__(self, server: Server, clock: Clock) -> None:
+        self._server = server
+        self._now = clock.node_ms
+        self._promotion_until_ms = 0.0
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        self._task = self._task or asyncio.create_task(self._run())
+
+    def stop(self) -> None:
+        if self._task:
+            self._task.cancel()
+        self._task, self._promotion_until_ms = None, 0
+
+    def note_promotion(self) -> None:
+        self._promotion_until_ms = self._now() + scaled(PROMOTION_MS)
+
+    async def _run(self) -> NoReturn:
+        samples = 0
+        while True:
+            try:
+                samples = samples + 1 if (await self._server.query(SATURATED))[0][0] else 0
+                is_promoting = self._now() < self._promotion_until_ms
+                if samples > (0 if is_promoting else 2):
+                    samples = 0
+                    if ended := await self._server.query(END_SESSIONS, is_promoting):
+                        log.warning("no connection is free; ended %d session(s)", len(ended))
+            except CoordError as error:
+                log.debug("cannot keep a connection for the agents: %s", error)
+            await asyncio.sleep(scaled(INTERVAL_S))
