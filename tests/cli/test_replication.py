@@ -30,12 +30,14 @@ def test_every_member_has_a_row_and_the_lag_has_its_databases_unit(timeline, set
     add(id="b", address="b:1", role="ROLE_STANDBY", replication=status, settings=settings)
     add(id="c", address="c:1", role="ROLE_STANDBY")
     add(id="d", address="d:1", state="lost")
+    add(id="e", role="ROLE_STANDBY", replication={"state": 3}, unfit="it cannot be reached")
     add(id="job", role="ROLE_STANDBY", lock=True)
     assert rows(group) == [
         "g/a a:1 primary serving - - - -",
         f"g/b b:1 standby streaming sync {shown} 1.5 s",
         "g/c c:1 standby unknown - - - -",
         "g/d d:1 - lost - - - -",
+        "g/e - standby unfit - - - -",
     ]
 
 

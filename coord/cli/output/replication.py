@@ -53,6 +53,8 @@ def _format_state(member: types_pb2.Member, status: Replication | None) -> Cell:
         return Cell(member.state, BAD)
     if member.slot_state:
         return Cell(member.slot_state, WARN if member.slot_state in NOT_SERVING else "")
+    if member.unfit and (status is None or status.replicating):
+        return Cell("unfit", BAD)
     return Cell(status.state.name.lower() if status else "unknown", BAD if member.unfit else "")
 
 
