@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 import pymysql
+from pymysql.constants import ER
 
 from coord.sqldump.session import (
     QUOTED,
@@ -68,7 +69,9 @@ def read(session: Session, name: Name) -> View:
     with copying(name):
         try:
             ((_, text, charset, collation),) = session.query(f"SHOW CREATE VIEW {name}")
-        except pymysql.OperationalError:  # For example, a function of it has lost its definer.
+        except pymysql.DatabaseError as error:  # As when a function of it has lost its definer.
+            if error.args[0] in (ER.LOCK_WAIT_TIMEOUT, ER.LOCK_DEADLOCK, ER.QUERY_INTERRUPTED):
+                raise
             return _from_catalog(session, name, broken=True)
         warnings = {code for _, code, _ in session.query("SHOW WARNINGS")}
         if not warnings & {INVALID_VIEW, NO_DEFINER}:

@@ -68,6 +68,7 @@ def test_an_awkward_database_is_cloned(awkward):
     catch_up(b, a)
     assert content(b) == content(a)
     assert a.value("SELECT @@binlog_format") == b.value("SELECT @@binlog_format") == "ROW"
+    assert not awkward.warning("cannot_be_copied")
 
 
 @pytest.mark.databases("mariadb", matrix=["mysql"])
@@ -159,7 +160,7 @@ def test_an_existing_group_keeps_its_format_and_a_refused_clone_says_why(make_cl
         "PERIOD FOR SYSTEM_TIME (a, z)) WITH SYSTEM VERSIONING",
     )
     b.start()
-    wait_for(lambda: "cannot copy the history of `shop`.`h`" in cluster.status())
+    wait_for(lambda: "cannot copy the history of `shop`.`h`" in cluster.warning("member_failed"))
     a.sql("DROP TABLE shop.h")
     catch_up(b, a)
     assert b.value("SELECT @@binlog_format") == "MIXED"
@@ -193,8 +194,9 @@ def test_the_clone_plugin_empties_no_table(make_cluster):
     cluster.bootstrap(a)
     a.sql(*(f"CREATE TABLE shop.{name} (n int) ENGINE MyISAM" for name in ("unused", "used")))
     a.sql("INSERT INTO shop.used VALUES (1)")
+    assert "unused" not in wait_for(lambda: cluster.warning("cannot_be_copied"))
     b.start()
-    wait_for(lambda: "`shop`.`used`" in cluster.status() or b.replicating())
+    wait_for(lambda: "`shop`.`used`" in b.log() or b.replicating())
     a.sql("ALTER TABLE shop.used ENGINE InnoDB")
     catch_up(b, a)
     assert b.value("SELECT COUNT(*) FROM shop.used") == 1
@@ -225,19 +227,63 @@ class TestBackups:
     @pytest.mark.parametrize(
         "script",
         [
-            "CREATE TABLE t (n int); CREATE VIEW x AS SELECT 1 FROM t, shop.t u; DROP TABLE t",
+            "CREATE TABLE x (n serial PRIMARY KEY, t timestamp, h int AS (MINUTE(t)) STORED) "
+            "ENGINE MyISAM; INSERT INTO x (t) VALUES (NOW());"
+            + "INSERT INTO x (t) SELECT t FROM x;" * 13
+            + "SET time_zone = '+00:07'; INSERT INTO x (t) VALUES (NOW())",
             "CREATE TABLE x (t timestamp, h int AS (MINUTE(t)) STORED); SET time_zone = '+00:07';"
             "INSERT INTO x (t) VALUES (NOW())",
             "SET GLOBAL log_bin_trust_function_creators = 1; CREATE FUNCTION x() RETURNS int "
             "RETURN 1; SET GLOBAL log_bin_trust_function_creators = 0",
         ],
-        ids=["view", "column", "function"],
+        ids=["last row", "column", "function"],
     )
-    def test_what_could_not_be_restored_is_refused(self, primary, tmp_path, script):
+    def test_what_could_not_be_restored_is_announced_and_refused(self, primary, tmp_path, script):
         primary.sql("DROP DATABASE IF EXISTS d", "CREATE DATABASE d", "USE d", *script.split(";"))
         with pytest.raises(HostError, match=r"cannot copy .*`d`\.`x`"):
             service_database(primary, "d").save(tmp_path / "dump")
         assert not list(tmp_path.iterdir())
+        wait_for(lambda: "`d`.`x`" in primary.cluster.warning("cannot_be_copied"))
+        primary.sql("DROP DATABASE d")
+        wait_for(lambda: not primary.cluster.warning("cannot_be_copied"))
+
+
+@pytest.mark.databases(matrix=["mariadb", "mysql"])
+def test_no_broken_view_stops_a_copy(make_cluster, tmp_path):
+    cluster = make_cluster(lease="20s")
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a)
+    views = {
+        "foreign_table": "SELECT n FROM legacy.t",
+        "on_view": "SELECT n FROM foreign_table",
+        "hint": "SELECT n FROM gone FORCE INDEX (PRIMARY)",
+        "system_table": "SELECT n FROM gone, mysql.db",
+        "geometry": "SELECT ST_X(p) FROM gone",
+        "emoji": "SELECT n, '😀;;' AS e FROM gone",
+        "fulltext_match": "SELECT n FROM gone WHERE MATCH (s) AGAINST ('é;;')",
+    }
+    legacy = ("CREATE DATABASE legacy", "CREATE TABLE legacy.t (n int)")
+    a.sql(
+        *(*legacy, "USE shop", "CREATE TABLE gone (n int KEY, p point, s text, FULLTEXT (s))"),
+        *(f"CREATE VIEW {name} AS {query}" for name, query in views.items()),
+        *("DROP DATABASE legacy", "DROP TABLE gone"),
+        "CREATE DEFINER = nobody SQL SECURITY INVOKER VIEW works AS "
+        "SELECT n + 1 AS m, '😀' AS e FROM t GROUP BY 1",
+    )
+    b.start()
+    catch_up(b, a)
+    assert b.sql("SHOW DATABASES") == a.sql("SHOW DATABASES")
+    service_database(a, "shop").save(tmp_path / "dump")
+    restore(a, "other", tmp_path / "dump")
+    assert a.sql("SHOW TABLES FROM other") == b.sql("SHOW TABLES FROM shop")
+    assert a.sql("SELECT * FROM other.works") == [(1, "😀")]
+    for name in views:
+        with pytest.raises(SQL_ERRORS, match="1356"):
+            a.sql(f"SELECT * FROM other.{name}")
+    assert "FORCE INDEX" in str(a.sql("SHOW CREATE VIEW other.hint"))
+    a.sql(*legacy, "DROP VIEW shop.hint, other.hint")
+    catch_up(b, a)
+    assert b.sql("SELECT n FROM shop.on_view") == []
 
 
 def test_a_backup_that_waits_for_a_lock_lets_definitions_change(make_cluster, tmp_path):
@@ -274,3 +320,4 @@ def test_typed_values_in_json(make_cluster, tmp_path):
     primary.sql("UPDATE j.j SET v = JSON_ARRAY(b)")
     with pytest.raises(HostError, match=r"cannot copy `j`\.`j`: .* BIT"):
         service_database(primary, "j").save(tmp_path / "refused")
+    wait_for(lambda: "`j`.`j`" in cluster.warning("cannot_be_copied"))
