@@ -134,7 +134,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         "those that lag, so aggregate with `min`. Absent for a group that only locks use.",
         ("group",),
     ),
-    "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
+    "coord_standbys_unfit": (
+        "Standbys that have failed, do not replicate or are unusable.",
+        ("group",),
+    ),
     "coord_slots": ("Number of slots in the group.", ("group",)),
     "coord_slots_without_primary": (
         "Slots that are vacant, or whose owner is starting or failing. A new owner is not counted "

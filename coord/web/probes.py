@@ -143,7 +143,7 @@ def check_standby(
     if handle in owners:
         return f"{member} is primary of {group.name}, not standby"
     if coordinator.is_unfit(handle):
-        return f"{member} has failed or does not replicate; see: coordctl explain {group.name}"
+        return f"{member} is unfit for clients; see: coordctl explain {group.name}"
     return ""
 
 

@@ -97,7 +97,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A standby of {{ $labels.group }} has failed or does not replicate"
+          summary: "A standby of {{ $labels.group }} has failed, does not replicate or is unusable"
           description: "It gets no clients. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordMemberLost

@@ -172,7 +172,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: orders}
             exp_annotations:
-              summary: A standby of orders has failed or does not replicate
+              summary: A standby of orders has failed, does not replicate or is unusable
               description: "It gets no clients. For the cause, run: coordctl explain orders"
 
   - name: a receipt for an unknown change arrives before the first scrape, and another later

@@ -33,7 +33,7 @@ SELECT count(*) >= current_setting('max_connections')::int
     - coalesce(current_setting('reserved_connections', true)::int, 0)
 FROM pg_stat_activity WHERE backend_type = 'client backend'"""
 DATABASE_FULL: Final = """
-SELECT FROM pg_database db JOIN pg_roles owner ON owner.oid = datdba
+SELECT 1 FROM pg_database db JOIN pg_roles owner ON owner.oid = datdba
 WHERE datname = %s AND (
     datconnlimit BETWEEN 0 AND (SELECT count(*) FROM pg_stat_activity WHERE datid = db.oid)
     OR NOT rolsuper AND rolconnlimit
