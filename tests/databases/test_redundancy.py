@@ -79,3 +79,14 @@ def test_large_tables_are_named_until_they_have_a_key(cluster):
     wait_for(lambda: named() == set(slow) - {"parts"})
     a.sql("DROP DATABASE shop")
     wait_for(lambda: not named())
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_stopped_member_does_not_block_a_rolling_restart(cluster):
+    cluster.bootstrap(cluster.a, cluster.b, cluster.c)
+    cluster.c.stop()
+    wait_for(lambda: cluster.c.name in cluster.warning("member_lost"))
+    wait_for(lambda: cluster.coordctl("restart", GROUP, "--dry-run").returncode == 0)
+    done = cluster.coordctl("restart", GROUP, "--yes")
+    assert done.returncode == 0, done.stderr
+    assert row(cluster.c) == "- left - - - -"
