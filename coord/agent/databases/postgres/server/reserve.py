@@ -6,18 +6,25 @@ free then counts as reserved again, so no client can take it.
 
 import asyncio
 import logging
+import os
+import signal
+from contextlib import suppress
+from pathlib import Path
 from typing import Final, NoReturn
 
-from coord.agent.databases.postgres.server.health import SATURATED
-from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.postgres.server.connections import sqlstate
+from coord.agent.databases.postgres.server.health import SATURATED, TOO_MANY_CONNECTIONS
+from coord.agent.databases.postgres.server.local import Server, postmaster_pid
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
 from coord.errors import CoordError
 from coord.interfaces import Clock
+from coord.system.process import process_stat
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
 
 INTERVAL_S: Final = 0.5
+EXIT_S: Final = 0.1
 PROMOTION_MS: Final = 30_000
 """Covers the first connections of a new primary's monitor and of the standbys' agents."""
 END_SESSIONS: Final = f"""
@@ -64,4 +71,24 @@ class ConnectionReserve:
                         log.warning("no connection is free; ended %d session(s)", len(ended))
             except CoordError as error:
                 log.debug("cannot keep a connection for the agents: %s", error)
+                if sqlstate(error) == TOO_MANY_CONNECTIONS and self._end_own_session():
+                    await asyncio.sleep(EXIT_S)
+                    continue
             await asyncio.sleep(scaled(INTERVAL_S))
+
+    def _end_own_session(self) -> bool:
+        """After a reload, the agent's other sessions may have taken the last connections. Ends the
+        newest idle one of its role, as pg_terminate_backend would."""
+        parent, found = postmaster_pid(self._server.data), []
+        own = f": {self._server.settings.role} postgres ".encode()
+        with suppress(OSError):
+            for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
+                with suppress(OSError):
+                    title = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0 ")
+                    if own in title and title.endswith(b" idle"):
+                        found.append((process_stat(pid).start_time, int(pid)))
+            if found:
+                os.kill(max(found)[1], signal.SIGTERM)
+                log.warning("no connection is free; ended an idle session of the agent's role")
+                return True
+        return False
