@@ -86,6 +86,14 @@ async def test_a_strict_primary_lists_every_member_after_a_restore():
     assert context.tracker.open.await_args.kwargs["promotable"] == ("db-a", "db-b", "db-c")
 
 
+def test_a_failover_needs_the_primary_while_a_listed_standby_is_unproven():
+    primary = PrimaryMonitor(member(STRICT), Mock())
+    primary._recorded, primary._unproven = ("db-b", "db-c"), {"db-d": True}
+    assert primary.failover_quorum == 2
+    primary._unproven["db-c"] = True
+    assert primary.failover_quorum == 3
+
+
 def source(term, synchronous=""):
     return Source("b:1", term, ServerState(writable=True, semisync=True), synchronous=synchronous)
 

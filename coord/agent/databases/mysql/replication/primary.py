@@ -74,6 +74,8 @@ class PrimaryMonitor:
         self._probes: dict[str, asyncio.Task[ServerState | None]] = {}
         """Reads of standbys whose results are not used yet. There is at most one for each member,
         and a slow one continues into the next cycle."""
+        self._unproven: dict[str, bool] = {}
+        """`ServerState.unproven` in each standby's last answer."""
         self._stalls = StallTimer()
         self.large_transactions = LargeTransactions(context.control)
         self._lost_acks = LostAcks(context.address)
@@ -93,7 +95,10 @@ class PrimaryMonitor:
 
     @property
     def failover_quorum(self) -> int:
-        return len(self._recorded or ()) if self._synchronous_mode == SynchronousMode.STRICT else 1
+        listed = self._recorded or ()
+        if self._waits() and any(map(self._unproven.get, listed)):
+            return len(listed) + 1  # A successor needs this member too.
+        return len(listed) if self._synchronous_mode == SynchronousMode.STRICT else 1
 
     @property
     def is_replaceable(self) -> bool:
@@ -223,6 +228,7 @@ class PrimaryMonitor:
             await self._resume()
             return
         standbys = await self._probe()
+        self._unproven |= {name: one.unproven for name, one in standbys.items() if one}
         own = await self._verify()
         leaving = context.group_record.leaving
         member = leaving.member

@@ -11,10 +11,12 @@ from pymysql.constants import CR
 
 from coord.agent.databases.lineage.group_record import GroupState
 from coord.agent.databases.lineage.rules import PromotionDecision, PromotionStep, errant
+from coord.agent.databases.mysql.config.accounts import replication_credentials
 from coord.agent.databases.mysql.config.options import canonical
 from coord.agent.databases.mysql.config.settings import Mysql
 from coord.agent.databases.mysql.events.scheduler import CYCLE_S as EVENTS_CYCLE_S
 from coord.agent.databases.mysql.replication.context import Context, Source, repeat
+from coord.agent.databases.mysql.replication.locks import release_locks
 from coord.agent.databases.mysql.replication.memory_tables import table_to_clone
 from coord.agent.databases.mysql.server.binlog import Position, files_with
 from coord.agent.databases.mysql.server.connections import error_number
@@ -83,6 +85,10 @@ class StandbyMonitor:
         """How long it has been behind, from the last `measure_lag`; None: unknown."""
         self._blocked = False
         """At the last `check_locks`, it was behind and an applier waited for a lock."""
+        self._is_fetched_from = False
+        """At the last `check_locks`, it was behind, and a successor was replicating from it."""
+        self._needed_by = ""
+        """The address of the primary, while this server is being made to replicate from it."""
         self._joining_until = NodeMs(0)
         """Cycles are short until this time, or until `following` is set; see JOIN_MS."""
         self._retry_at = NodeMs(0)
@@ -116,7 +122,13 @@ class StandbyMonitor:
             repeat(self._check_last_primary, lambda: CYCLE_S),
             repeat(self._watch_events, lambda: EVENTS_CYCLE_S),
             repeat(lambda: announce_growth(self._control), lambda: CYCLE_S),
+            release_locks(self._control, self._holds_up_successor),
         )
+
+    async def _holds_up_successor(self) -> bool:
+        """Whether that needs this standby's transactions, or has no other to confirm commits."""
+        primary = await self._context.try_read(self._needed_by)
+        return self._is_fetched_from or bool(primary and primary.semisync and not primary.clients)
 
     async def _watch_events(self) -> None:
         source = self._source if self._lag is not None else None
@@ -148,6 +160,10 @@ class StandbyMonitor:
             (sessions,) = await self._context.server.query_each(
                 "SHOW PROCESSLIST", timeout_s=READ_TIMEOUT_S
             )
+        user, _ = replication_credentials(self._context.settings)
+        self._is_fetched_from = self._lag is None and any(
+            one["User"] == user and "Binlog" in one["Command"] for one in sessions
+        )
         self._blocked = any(
             one["User"] == "system user" and LOCK_WAIT.fullmatch(one["State"] or "")
             for one in sessions
@@ -311,6 +327,8 @@ class StandbyMonitor:
         # Anything but reconnecting to the same primary in the same term needs the group's record.
         if own.replica is None or own.replica.source != primary.address:
             return
+        if own.unproven and self._term == source.term and own.history and source.state.history:
+            context.tracker.observe(own.history, source.state.history)
         failed = own.replica.failure or own.replica.login_rejected
         stopped = not self._term or failed or self._retried
         if stopped and failsafe.promised and not context.server.marked(Flag.INCOMPLETE):
@@ -435,6 +453,7 @@ class StandbyMonitor:
             or self.credentials_changed
         ):
             log.info("replicating from %s", source.address)
+            self._needed_by = source.address if acks else ""
             if replica and replica.source == source.address:
                 try:  # The relay log may hold the only other copy of this primary's last commits.
                     await control.drain()
@@ -471,6 +490,7 @@ class StandbyMonitor:
         return self._strict_term == source.term
 
     def _started(self, source: Source) -> None:
+        self._needed_by = ""
         if not self.following.is_set():
             self._joining_until = self._context.now() + scaled(JOIN_MS)
         self._term, self._retried, self._retry_at = source.term, False, NodeMs(0)
