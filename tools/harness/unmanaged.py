@@ -28,7 +28,7 @@ def start_without_agent(host: Host, *options: str) -> Path:
         "GRANT ALL ON *.* TO coord WITH GRANT OPTION;\n"
         "CREATE USER repl IDENTIFIED BY 'repl';\nGRANT REPLICATION SLAVE ON *.* TO repl;\n"
     )
-    argv = (*host.prefix, *cluster.as_account, server, defaults, f"--init-file={init}")
+    argv = (*host.prefix, *cluster.as_account, str(server), defaults, f"--init-file={init}")
     host.process = cluster.spawn(f"{host}-before", *argv)
     wait_for(host.writable)
     return config

@@ -11,6 +11,9 @@ With --synchronous-count, standbys are also slowed and frozen before and during 
 PostgreSQL, every promotable standby must then have each commit as soon as it is acknowledged.
 --synchronous-quorum does the same with quorum commit, and alternates the quorum between 1 and 2.
 
+With --unsynced-relay-logs, MariaDB and MySQL run with sync_relay_log = false, and each crash is a
+power cut that drops what was not synced. That needs root.
+
 Further clients cancel their statements after a timeout. A commit that succeeds because of that must
 be on the primary or in a set of replaced data, and the group may wait for the member that has it.
 
@@ -36,6 +39,7 @@ from coord.agent.databases.lineage import continuity
 from tools.chaos.databases.archive_faults import ArchiveFaults
 from tools.chaos.databases.sync_changes import SyncChanges
 from tools.harness.databases import SQL_ERRORS, Cluster, Host, wait_for
+from tools.harness.power import add_disk, cut_power
 from tools.harness.servers import DATABASES, bin_dir
 
 LOG_TAIL = 20_000
@@ -155,12 +159,13 @@ def inject(
     primary = cluster.primary()
     standbys = [host for host in cluster.hosts if host is not primary]
     down = [rng.choice(standbys) if event == "standby" else primary]
+    crash = cluster.crash if cluster.settings.get("sync_relay_log", True) else cut_power
     if event != "outage":
-        cluster.crash(*down)
+        crash(*down)
         cancelled = "a commit was cancelled" in primary.log()[-LOG_TAIL:]
         clients.wait_for_commits(lambda: cancelled and "its data is stale" in cluster.status())
     if event.endswith("outage"):
-        cluster.crash()
+        crash(*cluster.hosts)
         down = rng.sample([primary, *standbys], 3)
         if rng.random() < 0.5:
             cluster.stop_coordinator()
@@ -217,6 +222,7 @@ def run(
     lease: int = 4,
     synchronous_count: int | None = None,
     quorum: bool = False,
+    unsynced: bool = False,
 ) -> Result:
     result, rng = Result(database, seed), random.Random(seed)
     with Cluster(database, synchronous="strict", lease=f"{lease}s", max_failovers=0) as cluster:
@@ -224,6 +230,10 @@ def run(
         archive = ArchiveFaults(cluster, seed) if database == "postgres" else None
         cluster.settings["synchronous_count"] = synchronous_count
         cluster.settings["synchronous_quorum"] = 1 if quorum else None
+        if unsynced:
+            cluster.settings["sync_relay_log"] = False
+            for host in cluster.hosts:
+                add_disk(host)
         changes = SyncChanges(cluster, seed)
         try:
             cluster.bootstrap(*cluster.hosts)
@@ -302,6 +312,9 @@ def main() -> int:
     parser.add_argument(
         "--synchronous-quorum", action="store_true", help="the same with PostgreSQL's quorum commit"
     )
+    parser.add_argument(
+        "--unsynced-relay-logs", action="store_true", help="for MariaDB and MySQL: see above"
+    )
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
     options = parser.parse_args()
     if options.rounds < 1 or options.lease < 1:
@@ -314,12 +327,20 @@ def main() -> int:
             parser.error("MariaDB allows only --synchronous-count 1; name the other databases")
         if options.synchronous_quorum and (database != "postgres" or options.synchronous_count):
             parser.error("--synchronous-quorum is only for postgres, without --synchronous-count")
+        if options.unsynced_relay_logs and database == "postgres":
+            parser.error("PostgreSQL has no relay log; name the other databases")
         if bin_dir(database) is None:
             parser.exit(3, f"{database} is not installed: see scripts/setup\n")
     print(f"--seed {options.seed}", file=sys.stderr)
     arguments = (options.rounds, options.seed, options.events, options.lease)
     results = [
-        run(one, *arguments, options.synchronous_count, options.synchronous_quorum)
+        run(
+            one,
+            *arguments,
+            options.synchronous_count,
+            options.synchronous_quorum,
+            options.unsynced_relay_logs,
+        )
         for one in databases
     ]
     if options.json:
