@@ -42,6 +42,7 @@ from coord.router.haproxy_config import (
     render_server,
 )
 from coord.router.idle import count_idle, unanswered
+from coord.router.lost_callers import watch_callers
 from coord.router.proxy import Server
 from coord.router.reset import reset_connections
 from coord.router.settings import RouterSettings
@@ -125,6 +126,9 @@ class HAProxy:
         self._names, self._enabled, self._failures = {}, {FIRST}, {}
         command = (await in_file_thread(find_program, "haproxy"), "-db", "-f", CONFIG_FILE)
         self._child = await Child.start(command, state, files=self._listeners)
+        if settings.sessions:
+            watching = asyncio.create_task(watch_callers(self._child, settings.port))
+            self._files.callback(watching.cancel)
         self._admin.starting = True
         try:
             async with asyncio.timeout(START_TIMEOUT_S):

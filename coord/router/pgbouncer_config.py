@@ -99,6 +99,10 @@ _DEFAULTS: Final = {
     "ignore_startup_parameters": "extra_float_digits",
     "log_disconnections": "0",
     "log_stats": "0",
+    # As in HAProxy. A caller whose host is lost would otherwise keep its transaction for two hours.
+    "tcp_keepidle": "15",
+    "tcp_keepintvl": "5",
+    "tcp_keepcnt": "3",
 }
 
 

@@ -1,4 +1,4 @@
-"""Resets a proxy's connections to a member, so that the proxy reacts as it does to a crash.
+"""Resets a proxy's connections to some peers, so that the proxy reacts as it does to a crash.
 
 HAProxy's own `shutdown session` differs between versions. It skips half-closed connections and
 pooled ones, and in 3.0 the caller gets no 502.
@@ -27,11 +27,10 @@ STOP_POLLS: Final = 2_000
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
-def reset_connections(pid: int, address: str) -> None:
-    """For a child process and an IP:port. Raises OSError, for example in a container that forbids
-    access to another process's descriptors."""
-    ip, port = split_address(address)
-    peer = port.to_bytes(2) + ip_address(ip).packed
+def reset_connections(pid: int, *addresses: str) -> None:
+    """For a child process and each peer's IP:port. Raises OSError, for example in a container that
+    forbids access to another process's descriptors."""
+    peers = {port.to_bytes(2) + ip_address(ip).packed for ip, port in map(split_address, addresses)}
     with ExitStack() as stack:
         # If the proxy closed a socket of which this process has a copy, epoll would go on reporting
         # its events, under a number that may belong to another connection by then.
@@ -48,7 +47,7 @@ def reset_connections(pid: int, address: str) -> None:
                 continue
             with socket.socket(fileno=duplicate(pid, int(entry.name))) as copy:
                 # Connecting to AF_UNSPEC resets a connection: see connect(2).
-                if _open_peer(copy) == peer and _libc.connect(copy.fileno(), bytes(16), 16):
+                if _open_peer(copy) in peers and _libc.connect(copy.fileno(), bytes(16), 16):
                     raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 

@@ -43,7 +43,9 @@ class Application:
 
     def __init__(self, title, command, variables):
         self.title, self._answers, pipe = title, defaultdict(SimpleQueue), subprocess.PIPE
-        self._process = subprocess.Popen(command, env=variables, stdin=pipe, stdout=pipe, text=True, start_new_session=True)
+        self._process = subprocess.Popen(
+            command, env=variables, stdin=pipe, stdout=pipe, text=True, start_new_session=True
+        )
         threading.Thread(target=self._read, daemon=True).start()
 
     def _read(self):
@@ -273,25 +275,27 @@ def test_each_pool_survives_a_lost_host_and_no_slow_work_is_cut(shop):
     each(apps, keep_session)
 
 
-def test_the_sessions_of_a_lost_router_release_their_locks(shop):
+def test_the_sessions_of_a_lost_router_or_caller_release_their_locks(shop):
+    def application(host, router):
+        text = shop.printed["sqlalchemy"].text.replace(ADDRESSES[0], router)
+        return shop.application("sqlalchemy", router, text, host, downloaded=False)
+
     shop.start(primary="n2")
-    text = shop.printed["sqlalchemy"].text
-    lost, other = (
-        shop.application("sqlalchemy", ip, text.replace(ADDRESSES[0], ip), downloaded=False)
-        for ip in (ADDRESSES[0], ADDRESSES[2])
-    )
+    lost = {"router": application("plain", ADDRESSES[0]), "caller": application("n1", ADDRESSES[2])}
+    holders = {f"{kind}-{state}": lost[kind] for kind in lost for state in ("idle", "answered")}
+    other = application("plain", ADDRESSES[2])
+    other.connect("quiet", *holders)
     lock = "SELECT 1 FROM pg_advisory_lock({})" if shop.is_postgres else "SELECT get_lock('{}', 99)"
-    names = ("idle", "answered")
-    other.connect("quiet", *names)
-    lost.connect(*names)
-    for number, name in enumerate(names):
-        assert lost.ask(name, lock.format(number)) == "1"
+    for number, (name, app) in enumerate(holders.items()):
+        app.connect(name)
+        assert app.ask(name, lock.format(number)) == "1"
         other.send(name, lock.format(number))
-    lost.send("answered", shop.sleep.format(10))
-    time.sleep(1)  # The query arrives.
+    for kind, app in lost.items():
+        app.send(f"{kind}-answered", shop.sleep.format(10))
+    time.sleep(1)  # The queries arrive.
     shop.connect_first_host(on=False)
     began = time.monotonic()
-    for name in names:
+    for name in holders:
         answer, at = other.answer(name)
         print(name, round(at - began))
         assert answer == "1"
