@@ -97,7 +97,7 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     several = len(target.addresses) > 1
     keep = several * (
         f"While the first host is down, each new connection waits up to {CONNECT_TIMEOUT_S} s, so "
-        "keep connections in a pool."
+        "keep all connections in a pool, without overflow."
     )
     old = several * (
         "Early versions of psycopg 3, such as Debian 12's, give up when the first host times out. "
@@ -125,8 +125,8 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     found = {
         "psql": _settings(url),
         "psycopg": _settings(url, unprepared, keep, old),
-        "sqlalchemy": _settings(f"postgresql+psycopg://{sqlalchemy}", unprepared, old),
-        "sqlalchemy-psycopg2": _settings(f"postgresql+psycopg2://{sqlalchemy}"),
+        "sqlalchemy": _settings(f"postgresql+psycopg://{sqlalchemy}", unprepared, keep, old),
+        "sqlalchemy-psycopg2": _settings(f"postgresql+psycopg2://{sqlalchemy}", keep),
         "django": _settings(repr(django), asgi, old),
         "asyncpg": _settings(
             asyncpg,
