@@ -226,3 +226,19 @@ def test_a_strict_successor_does_not_wait_for_the_rewind_of_a_standby(make_clust
     wait_for(lambda: b.probe("primary") == 200)
     b.insert()
     assert (b.count(), c.status()["pid"]) == (2, pid)
+
+
+@pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])
+def test_a_successor_keeps_the_role_through_a_shared_stall(start):
+    cluster, (_, *disks) = start(3, synchronous="strict")
+    a, b, c = cluster.hosts
+    wait_for(lambda: all((host.data / "coord.verified").exists() for host in (b, c)))
+    for disk in disks:
+        disk.freeze()
+    a.crash()
+    first = wait_for(lambda: next((one for one in (b, c) if "promoted: " in one.log()), None))
+    time.sleep(35)  # Longer than any step of a promotion may make no progress.
+    for disk in disks:
+        disk.thaw()
+    wait_for(lambda: first.probe("primary") == 200)
+    assert (b.log() + c.log()).count("promoted: ") == 1
