@@ -132,6 +132,20 @@ measure() {
   echo
 }
 
+# The arguments are a label, a host and a port for each attempt. Prints each label with a result.
+# The options make a reset end the handshake, so that no server sees or logs a connection.
+try_ports() {
+  while (($#)); do
+    perl -MIO::Socket::IP -MSocket=:all -e '
+      my @options = ([IPPROTO_TCP, TCP_DEFER_ACCEPT], [SOL_SOCKET, SO_LINGER, pack "ii", 1, 0]);
+      my $result = IO::Socket::IP->new(
+        PeerHost => $ARGV[1], PeerPort => $ARGV[2], Timeout => 4, Sockopts => \@options
+      ) ? "open" : $!{ECONNREFUSED} ? "refused" : "failed";
+      print "$ARGV[0] $result\n"' -- "$1" "$2" "$3" &
+    shift 3
+  done | cat
+}
+
 # Debian would start and enable the packages' own services, such as a PostgreSQL server on the port
 # that the agent needs. policy-rc.d prevents the former, and a systemd preset the latter.
 install_packages() {

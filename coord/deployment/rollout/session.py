@@ -1,8 +1,9 @@
 """One run of `coordctl deploy`: it checks all hosts, shows the plan, and carries it out."""
 
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from typing import Any
 
+from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.diff import Action
 from coord.deployment import history, package, versions
@@ -13,7 +14,9 @@ from coord.deployment.git import exposed_secrets
 from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE
 from coord.deployment.model import Host
 from coord.deployment.plan import plan_host
+from coord.deployment.ports import blocked_ports
 from coord.deployment.recovery import describe_origin
+from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
 from coord.deployment.rollout.site import Site, refuse, select_hosts
@@ -50,6 +53,7 @@ def deploy_hosts(
             for file in exposed_secrets(site.directory)
         ]
         notes += missing_options(surveys)
+        notes += blocked_ports({host: site.connect(host) for host in surveys}, config)
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
             console.log("measuring the hosts")
             hosts = [*map(site.connect, surveys)]
@@ -81,6 +85,10 @@ def deploy_hosts(
             "cluster": _compare_settings(site.cluster) if gate.status else [],
             "notes": [*notes, *(gate.status.timing.broken if gate.status else ())],
         }
+        former = list(find_former_members(site.load(), surveys, gate))
+        if former and not force:
+            site.refuse_if_outdated(surveys)
+        plan["cluster"] += [f"remove the member {member} from {group}" for group, member in former]
         needed = bool(plan["cluster"]) or any(host["changes"] for host in plan["hosts"])
         console.show_plan(plan)
         if not new and not gate.status:
@@ -89,6 +97,9 @@ def deploy_hosts(
                 raise Unavailable("the hosts match the directory, but the cluster does not work")
         checks.close()
         if not dry_run:
+            for group, member in former:  # First, because the new record no longer names them.
+                request = admin_pb2.RemoveMemberRequest(group=group, member=member)
+                gate.client().call(request, admin_pb2.RemoveMemberResponse)
             _record(site, surveys, changes)
         if needed and not dry_run:
             console.say("")
@@ -96,7 +107,9 @@ def deploy_hosts(
                 with console.warn_if_stopped(STOPPED):
                     Rollout(site.cluster, console, changes, gate, yes=yes).run()
             except CoordError as error:  # Other codes promise that nothing has changed.
+                _try_ports_again(site, surveys, plan["notes"])
                 raise CoordError(error.message, next="coordctl deploy") from None
+            _try_ports_again(site, surveys, plan["notes"])
         result = "The hosts match the directory." if needed else "Nothing to change."
         console.show_success("Dry run, nothing changed." if dry_run and needed else result)
     return {"dry_run": dry_run, "changed": needed and not dry_run, **plan}
@@ -119,6 +132,16 @@ def plan_hosts(
             "without a prompt: use ssh-agent or ssh's ControlMaster, or open the nodes' gRPC port"
         )
     return surveys, changes
+
+
+def _try_ports_again(site: Site, surveys: dict[Host, Survey], notes: list[str]) -> None:
+    """Until a port is in use, a firewall's refusal looks like the host's own."""
+    with suppress(CoordError):  # The rollout may have lost a host.
+        connections = {host: site.connect(host) for host in surveys}
+        for note in blocked_ports(connections, load(site.directory / CLUSTER_FILE)):
+            if note not in notes:
+                notes.append(note)
+                site.console.show_note(note)
 
 
 def _refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
