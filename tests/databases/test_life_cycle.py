@@ -245,8 +245,28 @@ def test_a_lost_host_is_replaced_at_another_address(site):
     wait_for(lambda: psycopg.connect(text, password=site.secret())).close()
     site.hosts.add("n2", "127.0.0.4")
     site.eventually("replace-host n2 127.0.0.4")
-    assert "127.0.0.2" not in site.run("status -o json")
+    assert not re.search(r"127\.0\.0\.2|member_lost", site.run("status -o json"))
     site.assert_replicates()
+
+
+@POSTGRES
+def test_a_lost_member_blocks_no_deployment_and_is_removed_with_its_host(site):
+    site.deploy()
+    site.hosts.close("n2")
+    wait_for(lambda: re.search(r"orders: n2 .*n1 +\S+ +primary +serving", site.run("status"), re.S))
+    site.eventually("deploy --host n1 --host n3")
+    site.eventually("node remove n2")
+    with all_or_nothing() as edits:
+        with edits.document(site.directory / "cluster.toml") as file:
+            del file["node"][1]
+        with edits.document(site.directory / "deploy.toml") as file:
+            del file["host"][1]
+            file["service"][0]["hosts"] = ["n1"]
+    assert "remove the member n2 from orders" in site.run("deploy --dry-run")
+    assert "member_lost" in site.run("status -o json")
+    site.run("deploy")
+    assert "orders/n2" not in site.run("status")
+    site.sql("INSERT INTO t VALUES (2)")
 
 
 @POSTGRES
