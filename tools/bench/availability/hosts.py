@@ -89,7 +89,7 @@ class Host:
     def cut_power(self) -> None:
         """Its connections fall silent, and what it has not written to its disk is lost."""
         run("ip", "link", "delete", self.name)
-        self.disk.drop_unwritten(Path(f"/proc/{self._pid}/root/var/lib"))
+        self.disk.drop_unwritten(Path(f"/proc/{self._pid}/root", "var/lib"))
         self._parent.kill()
         for process in (self._parent, *self._running.values()):
             process.wait()
