@@ -294,6 +294,8 @@ GRANT ALL ON shop.* TO caller;
         tables = super().tables(name)
         if self.database == "mariadb":
             tables["mariadb"]["routers"] = [LOOPBACK]
+            # Otherwise the standbys need more syncs for this load than one shared disk may have.
+            tables["mariadb"]["sync_relay_log"] = False
         return tables
 
     def make_cluster(self, settings: str, nodes: int) -> LocalCluster:
