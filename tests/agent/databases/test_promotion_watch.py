@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from coord.agent.databases.replication.promotion_watch import Activity, PromotionWatch
+from coord.agent.databases.promotion_watch import Activity, PromotionWatch
 from coord.api.v1.types_pb2 import Member
 from coord.errors import Unavailable
 

@@ -36,7 +36,7 @@ from coord.agent.databases.mysql.server.local import PID_FILE
 from coord.agent.databases.mysql.server.reserve import SAVED, ConnectionReserve
 from coord.agent.databases.mysql.server.state import ServerState
 from coord.agent.databases.mysql.start.startup import Startup
-from coord.agent.databases.replication.promotion_watch import PromotionWatch
+from coord.agent.databases.promotion_watch import PromotionWatch
 from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectoryLock

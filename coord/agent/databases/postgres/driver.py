@@ -51,8 +51,8 @@ from coord.agent.databases.postgres.server.session import SqlSession
 from coord.agent.databases.postgres.server.state import ServerState, read_final_state
 from coord.agent.databases.postgres.start.facts import OFFLINE_S, StartFacts
 from coord.agent.databases.postgres.start.rules import RULES, Step
+from coord.agent.databases.promotion_watch import PromotionWatch
 from coord.agent.databases.replication.history import History
-from coord.agent.databases.replication.promotion_watch import PromotionWatch
 from coord.agent.databases.replication.timeline import ControlFile
 from coord.agent.databases.sessions.client_sockets import ClientSocket
 from coord.agent.databases.settings import SynchronousMode

@@ -9,7 +9,7 @@ from typing import Final
 
 from coord.agent.databases.mysql.config.settings import Mysql
 from coord.agent.databases.mysql.server.control import READ_TIMEOUT_S, ReplicationControl
-from coord.agent.databases.replication.promotion_watch import Activity
+from coord.agent.databases.promotion_watch import Activity
 from coord.errors import Unavailable
 from coord.system.process import process_stat
 

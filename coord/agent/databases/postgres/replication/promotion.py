@@ -26,8 +26,8 @@ from coord.agent.databases.postgres.server.state import (
     read_state,
     release_replay,
 )
+from coord.agent.databases.promotion_watch import Activity, PromotionWatch
 from coord.agent.databases.replication.history import History
-from coord.agent.databases.replication.promotion_watch import Activity, PromotionWatch
 from coord.agent.databases.replication.stalls import PROMOTION_STALL_MS
 from coord.errors import CoordError, Unavailable
 from coord.system.timeouts import scaled
