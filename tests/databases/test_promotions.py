@@ -9,6 +9,7 @@ from threading import Event
 
 import pytest
 
+from coord.agent.databases.mysql.server.reserve import RESERVED
 from coord.agent.databases.storage.flags import Flag
 from tools.harness.databases import SQL_ERRORS, wait_for
 
@@ -101,12 +102,13 @@ def test_clients_that_can_use_the_reserve_are_ended_by_a_restart(cluster):
             held.append(b.connect())
 
     with repeating(fill):
-        wait_for(lambda: len(held) > 40 and cluster.warning("agent_login_fails"))
+        wait_for(lambda: len(held) > RESERVED)
         a.crash()
         wait_for(lambda: b.probe("primary") == 200)
     for session in held:
         session.close()
     assert b.count() == 1
+    assert "leave no connection" in b.log()
 
 
 HOLDS = {
@@ -152,7 +154,7 @@ def test_a_successor_gives_way_only_when_its_long_transaction_stands_still(make_
     def keeps_the_role():
         time.sleep(15)  # The limit is 10 s.
         assert "no progress" not in b.log()
-        assert not (b.writable() or c.writable())
+        assert not any(one.writable() for one in (b, c))
 
     wait_for(lambda: "promoted: " in b.log())
     keeps_the_role()  # It writes one row a second.
