@@ -20,8 +20,8 @@ from coord.agent.databases.mysql.server.mysql_server import NOT_CLONED, OTHER_EN
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.interfaces import Clock
-from coord.sqldump import programs, tables, typed_json, views
-from coord.sqldump.session import DumpError, Name, Session, copying, identifier, literal
+from coord.sqldump import programs, tables, views
+from coord.sqldump.session import DumpError, Name, Session, identifier, literal
 from coord.sqldump.tables import Column, Table
 from coord.system.timeouts import scaled
 
@@ -149,11 +149,15 @@ def _check_table(session: Session, table: Table) -> None:
         most = FEW_ROWS if table.needs_lock else ROWS
         tables.recompute(session, table, _sample(session, table, most))
     for name in (identifier(one.name) for one in table.columns if one.type == "json"):
-        binary = f"SELECT {name} AS doc FROM {_sample(session, table, FEW_ROWS)}"
-        query = f"SELECT {typed_json.selection('b.doc')} FROM ({binary}) b"
-        for (value,) in list(session.stream(f"{query} WHERE doc LIKE '%base64:type%' LIMIT 100")):
-            with copying(table.name):
-                typed_json.expression(value or b"")
+        if session.query(  # Type 15 is VARBINARY, and JSON_SEARCH finds only strings.
+            f"SELECT 1 FROM {_sample(session, table, FEW_ROWS)} "
+            f"WHERE CAST({name} AS CHAR) RLIKE 'base64:type(?!15:)[0-9]+:' "
+            f"AND JSON_SEARCH({name}, 'one', '%base64:type%') IS NULL LIMIT 1"
+        ):
+            raise DumpError(
+                f"cannot copy {table.name}: its JSON has a binary value; make that a string, as "
+                f"in SET {name} = CAST({name} AS CHAR)"
+            )
 
 
 def _sample(session: Session, table: Table, most: int) -> str:
