@@ -35,7 +35,7 @@ def why_unusable(
     }
     if not members.keys() - {primary}:
         return ""  # No firewall keeps the primary's own agent, or a router there, from reaching it.
-    failing = [id for id in sorted(members) if standby.member in members[id]]
+    failing: list[str] = [id for id in sorted(members) if standby.member in members[id]]
     failing += [
         f"router {id}"
         for id, one in routers.items()
