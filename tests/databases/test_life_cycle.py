@@ -250,7 +250,7 @@ def test_a_lost_host_is_replaced_at_another_address(site):
 
 
 @POSTGRES
-def test_a_lost_member_blocks_no_deployment_and_is_removed_with_its_host(site):
+def test_a_lost_member_blocks_no_deployment_and_stays_until_it_is_removed(site):
     site.deploy()
     site.hosts.close("n2")
     wait_for(lambda: re.search(r"orders: n2 .*n1 +\S+ +primary +serving", site.run("status"), re.S))
@@ -262,9 +262,9 @@ def test_a_lost_member_blocks_no_deployment_and_is_removed_with_its_host(site):
         with edits.document(site.directory / "deploy.toml") as file:
             del file["host"][1]
             file["service"][0]["hosts"] = ["n1"]
-    assert "remove the member n2 from orders" in site.run("deploy --dry-run")
-    assert "member_lost" in site.run("status -o json")
     site.run("deploy")
+    assert "member_lost" in site.run("status -o json")
+    site.run("member remove orders n2")
     assert "orders/n2" not in site.run("status")
     site.sql("INSERT INTO t VALUES (2)")
 

@@ -12,7 +12,7 @@ from coord.deployment.rollout.gate import HealthGate, Status
 from coord.deployment.survey import Survey
 
 
-def former(*, before="abc", now="ab", listed="ab", active="inactive", owner="a", b=None, c="lost"):
+def former(*, before="abc", now="ab", listed="ab", active="inactive", owner="a", b=None, c="left"):
     """`before` and `now` are the service's hosts, and `listed` has all those of the directory."""
     units = {n: (Unit("agent", "db", (), "db", n, "postgres"),) for n in now}
     hosts = tuple(Host(name, name, units.get(name, ())) for name in listed)
@@ -29,7 +29,7 @@ def former(*, before="abc", now="ab", listed="ab", active="inactive", owner="a",
 
 
 @pytest.mark.parametrize(
-    "case", [{}, {"listed": "abc", "c": "left"}, {"now": "abd", "listed": "abd"}], ids=str
+    "case", [{}, {"listed": "abc", "c": "lost"}, {"now": "abd", "listed": "abd"}], ids=str
 )
 def test_a_member_whose_host_was_taken_out_is_removed(case):
     assert former(**case) == [("db", "c")]
@@ -42,6 +42,7 @@ def test_a_member_whose_host_was_taken_out_is_removed(case):
         {"before": "ab"},
         {"now": ""},
         {"c": "live"},
+        {"c": "lost"},
         {"listed": "abc", "active": "active"},
         {"owner": ""},
         {"b": {"state": "lost"}},

@@ -103,7 +103,9 @@ class PromotionWatch:
         promotable = (await self._group_record.read()).promotable
         members = await self._group_record.members()
         least = max((m.progress for m in members if m.slots and self._needs_all_data), default=0)
-        others = (m for m in members if m.id in promotable and m.progress >= least)
+        others = [m for m in members if m.id in promotable and m.state == "live"]
+        if any(one.progress < least for one in others):  # The nodes may choose any of them.
+            return ""
         return next((one.id for one in others if self._could_do_better(one)), "")
 
     def _could_do_better(self, member: types_pb2.Member) -> bool:

@@ -30,10 +30,9 @@ def find_former_members(
         if any(name in (host.name, unit.member) for host, unit in units.items()):
             continue
         unit = next((unit for unit in units.values() if unit.database), None)
-        if unit is None or gate.member((service, name)).state not in ("lost", "left"):
+        if unit is None or (state := gate.member((service, name)).state) not in ("lost", "left"):
             continue
-        is_listed = any(host.name == name for host in deployment.hosts)
-        if is_listed and (name not in surveyed or surveyed[name].is_running(unit.name)):
+        if surveyed[name].is_running(unit.name) if name in surveyed else state == "lost":
             continue  # It may only be cut off from the nodes, and still confirm commits.
         remaining = [gate.member((service, one.member)) for one in units.values()]
         if all(map(is_served, gate.group(service).slots)) and all(map(_is_current, remaining)):

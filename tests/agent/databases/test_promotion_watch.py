@@ -79,3 +79,11 @@ async def test_progress_ends_the_failure_which_is_not_repeated_soon():
     assert await group.gives_way_after()
     await group.watch.observe(Activity.WORKED)
     assert await group.gives_way_after(400) == 300
+
+
+async def test_it_stays_if_the_nodes_could_choose_a_member_that_lacks_commits():
+    group = Group(needs_all_data=True)
+    group.record.members.return_value.append(other := Member(id="a", state="live", progress=8))
+    assert await group.gives_way_after() is None
+    other.state = "lost"
+    assert await group.gives_way_after() == 1

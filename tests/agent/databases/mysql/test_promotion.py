@@ -9,9 +9,12 @@ import pytest
 
 from coord.agent.databases.lineage.rules import PromotionDecision, PromotionStep
 from coord.agent.databases.mysql.replication import locks, promotion
+from coord.agent.databases.mysql.replication.activity import ActivitySampler
 from coord.agent.databases.mysql.replication.context import Context
 from coord.agent.databases.mysql.server.state import ReplicaStatus, ServerState
+from coord.agent.databases.promotion_watch import Activity
 from coord.agent.databases.replication.history import History
+from coord.agent.databases.settings import SynchronousMode
 from coord.agent.drivers.base import RetryLater
 
 RECEIVED = History.mariadb("0-1-9")
@@ -33,21 +36,37 @@ def state(applied, **fields):
     [([1, 2, 3], set()), ([9, 9, 9], set()), ([1, 1, 1], {"KILL 3", "KILL 4"})],
     ids=["advancing", "complete", "stalled"],
 )
+@pytest.mark.parametrize("read_only", [0, 1])
 async def test_row_waits_disconnect_only_clients_and_only_if_replay_stalls(
-    monkeypatch, positions, killed
+    monkeypatch, positions, killed, read_only
 ):
     monkeypatch.setattr(locks, "LOCK_CHECK_S", 0)
     samples = [(SESSIONS, [{"Value": "1"}])] * len(positions)
     server = SimpleNamespace(
         settings=SimpleNamespace(role="coord"),
         query_each=AsyncMock(side_effect=[*samples, asyncio.CancelledError]),
-        query=AsyncMock(),
+        query=AsyncMock(return_value=[{"read_only": read_only}]),
     )
     control = SimpleNamespace(server=server, read=AsyncMock(side_effect=map(state, positions)))
     control.waits_for_backup = False
     with suppress(asyncio.CancelledError):
         await locks.release_locks(control)
-    assert {call.args[0] for call in server.query.await_args_list} == killed
+    statements = {call.args[0] for call in server.query.await_args_list}
+    assert {one for one in statements if "KILL" in one} == (killed if read_only else set())
+
+
+@pytest.mark.parametrize(
+    ("mode", "activity"),
+    [(SynchronousMode.ON, Activity.WORKED), (SynchronousMode.STRICT, Activity.REPLAY_WAITED)],
+)
+async def test_only_strict_lets_a_successor_with_an_unknown_history_give_way(mode, activity):
+    control = AsyncMock()
+    control.server.settings.synchronous_mode = mode
+    control.server.query_each.return_value = [], [], []
+    control.read.return_value = Mock(history=None)
+    sampler = ActivitySampler(control)
+    await sampler.sample()
+    assert await sampler.sample() is activity
 
 
 async def test_a_delayed_copy_that_is_refused_keeps_its_delay():

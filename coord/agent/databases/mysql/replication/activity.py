@@ -10,6 +10,7 @@ from typing import Final
 from coord.agent.databases.mysql.config.settings import Mysql
 from coord.agent.databases.mysql.server.control import READ_TIMEOUT_S, ReplicationControl
 from coord.agent.databases.promotion_watch import Activity
+from coord.agent.databases.settings import SynchronousMode
 from coord.errors import Unavailable
 from coord.system.process import process_stat
 
@@ -50,6 +51,8 @@ class ActivitySampler:
             self._values["position"] = (state.applied, state.replica and state.replica.received)
             if state.history is None and not (state.replica and state.replica.applying):
                 return Activity.WORKED  # The agent is reading the relay log after a restart.
+            if state.history is None and server.settings.synchronous_mode == SynchronousMode.ON:
+                return Activity.WORKED  # It may have the only copy of commits beyond its progress.
             is_behind = state.history is None or not state.applied.contains(state.history)
         with suppress(Unavailable):
             self._values["writes"], reads, tasks = await server.query_each(

@@ -54,9 +54,17 @@ async def release_locks(
         stalled = position is not None and position == previous_position
         waits = stalled or blocked & previously_blocked or control.waits_for_backup
         rounds = rounds + 1 if waits else 0
-        if rounds:
+        if rounds and await _is_read_only(server):
             await _disconnect_clients(server, sessions, busy_too=rounds % ROUNDS_BEFORE_ALL == 0)
         previously_blocked, previous_position = blocked, position
+
+
+async def _is_read_only(server: Server) -> bool:
+    """A failed promotion may have left it writable. To end a commit's wait for a standby would let
+    the commits that are grouped with it succeed."""
+    with suppress(Unavailable):
+        return bool((await server.query("SELECT @@read_only + 0 AS read_only"))[0]["read_only"])
+    return False
 
 
 async def _disconnect_clients(server: Server, sessions: list[Row], *, busy_too: bool) -> None:
