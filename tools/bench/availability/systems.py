@@ -2,8 +2,10 @@
 
 import json
 import shlex
+import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -43,6 +45,8 @@ CREATE DATABASE {GROUP} OWNER {GROUP};
 MARIADB_SQL = f"""CREATE DATABASE IF NOT EXISTS {GROUP};
 GRANT ALL ON {GROUP}.* TO {GROUP} IDENTIFIED BY '{patroni.PASSWORD}';
 """
+KERNEL_SETTINGS = ("keepalive_time=10", "keepalive_intvl=2", "keepalive_probes=5", "retries2=6")
+"""For the application's network namespace: what PyMySQL's note advises with a single address."""
 PATRONI_SETTINGS = {
     **patroni.DEFAULTS,
     "failsafe_mode": True,
@@ -64,7 +68,14 @@ def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path)
         for unit in planned.units:
             _start_unit(host, unit)
     password = (directory / "services" / GROUP / "app-password").read_text().strip()
-    return database(connection_settings(deployment, GROUP), password)
+    printed = connection_settings(deployment, GROUP)
+    if database is MariaDb:  # PyMySQL takes one host, so its note asks for a router of its own.
+        router = (coordctl, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}")
+        with (folder / "router.log").open("ab") as log:
+            subprocess.Popen(router, cwd=directory, stdout=log, stderr=log, start_new_session=True)
+        text = printed[database.driver].text.replace(hosts[0].address, "127.0.0.1")
+        printed[database.driver] = replace(printed[database.driver], text=text)
+    return database(printed, password)
 
 
 def _start_unit(host: Host, unit: Unit) -> None:
@@ -145,6 +156,7 @@ def install_postgres(hosts: Sequence[Host], folder: Path) -> Database:
 
 def install_mariadb(hosts: Sequence[Host], folder: Path) -> Database:
     [host], database = hosts, _prepare(MariaDb, hosts, folder, MariaDb.port)
+    run("sysctl", *(f"net.ipv4.tcp_{setting}" for setting in KERNEL_SETTINGS))
     options = ("--no-defaults", f"--datadir={DATA}", "--skip-name-resolve")
     host.run("mariadb-install-db", *options, "--skip-test-db", user=USER)
     host.write("/etc/first.sql", MARIADB_SQL.encode(), USER)
