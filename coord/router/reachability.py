@@ -2,6 +2,7 @@
 to the leader, which compares the reports."""
 
 import asyncio
+import encodings.idna  # noqa: F401  Otherwise the event loop would load it for the first address.
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Mapping, Sequence
