@@ -70,7 +70,8 @@ def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path)
     password = (directory / "services" / GROUP / "app-password").read_text().strip()
     printed = connection_settings(deployment, GROUP)
     if database is MariaDb:  # PyMySQL takes one host, so its note asks for a router of its own.
-        router = (coordctl, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}")
+        router = [coordctl, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}"]
+        router.append(f"--state={folder / 'router'}")
         with (folder / "router.log").open("ab") as log:
             subprocess.Popen(router, cwd=directory, stdout=log, stderr=log, start_new_session=True)
         text = printed[database.driver].text.replace(hosts[0].address, "127.0.0.1")
