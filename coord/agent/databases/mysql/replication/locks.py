@@ -63,7 +63,8 @@ async def _is_read_only(server: Server) -> bool:
     """A failed promotion may have left it writable. To end a commit's wait for a standby would let
     the commits that are grouped with it succeed."""
     with suppress(Unavailable):
-        return bool((await server.query("SELECT @@read_only + 0 AS read_only"))[0]["read_only"])
+        (row,) = await server.query("SELECT @@read_only AS read_only")
+        return row["read_only"] not in (0, "OFF")
     return False
 
 
