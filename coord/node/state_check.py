@@ -104,7 +104,9 @@ class StateCheck:
     def announce(self, error: CoordError) -> None:
         """Tells the peers of the fatal finding that stops this node."""
         name = self._cluster.name
-        if name in self._last_reports and not isinstance(error, StateDiverged):
+        if name not in self._last_reports:  # The node's first step made the finding.
+            self._send_report()
+        if not isinstance(error, StateDiverged):
             self._findings[name] = peer_pb2.Divergence(
                 node=name,
                 incarnation=self._last_reports[name].incarnation,

@@ -175,6 +175,13 @@ async def test_a_nodes_own_finding_is_stored_and_announced(node, error, fields):
         )
 
 
+@pytest.mark.parametrize("error", [RolledBack("why", acked=9), Contradiction("why")])
+async def test_a_finding_before_the_first_report_is_announced(node, error):
+    """The leader's message may already be queued when the node takes its first step."""
+    node.check.announce(error)
+    assert [(one.node, one.incarnation) for one in node.sent[-1].divergences] == [("n1", b"first")]
+
+
 @pytest.mark.parametrize(
     ("kind", "text"),
     [
