@@ -295,6 +295,13 @@ class Command(_GlobalOptionsCommand):
 
             print_error(error, ctx)
             ctx.exit(exit_code(error))
+        except KeyboardInterrupt as interruption:
+            from coord.cli.output.errors import FAILED, print_error
+
+            if not (notes := getattr(interruption, "__notes__", ())):
+                raise
+            print_error(CoordError("\n  ".join(notes)), ctx)
+            ctx.exit(FAILED)
 
 
 class ProgramCommand(Command):

@@ -1,9 +1,11 @@
 """Gives coord/deployment/rollout the terminal, the connections and the commands of coordctl."""
 
+import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, redirect_stdout
 from pathlib import Path
+from threading import current_thread, main_thread
 from typing import Any
 
 import click
@@ -27,6 +29,7 @@ from coord.deployment.rollout.site import Site
 from coord.errors import ConfigError, CoordError
 
 REASON = "coordctl deploy"
+INTERRUPTED = "interrupted. What was finished stays in effect, and no further step begins."
 
 
 def open_site(settings: CliSettings) -> Site:
@@ -37,7 +40,26 @@ def open_site(settings: CliSettings) -> Site:
         settings.endpoints = ()  # $COORD_ENDPOINTS may be another cluster's.
     site = Site(directory, CliCluster(settings), CliConsole(settings), _check_router_options)
     click.get_current_context().call_on_close(site.close)
+    if current_thread() is main_thread():
+        click.get_current_context().with_resource(_interrupt_on_signals(site))
     return site
+
+
+@contextmanager
+def _interrupt_on_signals(site: Site) -> Iterator[None]:
+    """SIGTERM and SIGHUP act like Ctrl-C. `Command` prints the exception's notes."""
+
+    def interrupt(*_: object) -> None:
+        error = KeyboardInterrupt()
+        for note in (INTERRUPTED, *site.interrupt()):
+            error.add_note(note)
+        raise error
+
+    with ExitStack() as stack:
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
+                stack.callback(signal.signal, number, signal.signal(number, interrupt))
+        yield
 
 
 class CliCluster(Cluster):

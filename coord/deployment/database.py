@@ -4,6 +4,8 @@ import io
 import os
 import re
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib.resources import files
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -30,6 +32,46 @@ def _dump_program() -> IO[bytes]:
     return content
 
 
+def _client_options(script: IO[bytes]) -> list[str]:
+    """For MariaDB and MySQL. The plain client drops the comments of routines and the carriage
+    returns of strings, and refuses zero bytes. The options against that make it refuse some of its
+    own syntax, so a script gets them unless it has such syntax."""
+    command = rb"[ \t]*(?i:use|source|status|charset|connect|warnings|nowarning|system|quit|exit)\b"
+    patterns = {
+        "zero": rb"\0",
+        "return": rb"\r\n",
+        "vertical": rb"\\(?<!\\\\)G",
+        "short command": rb"\\(?<!\\\\)[GgcdquWw.!]",
+        "command": rb"\n%s[^;\n]*\n" % command,
+        "block comment": rb"\*/(?:\s|--.*+|#.*+)*\n(?:[ \t]*(?i:delimiter)\s|%s[^;\n]*\n)"
+        % command,
+        "dashes": rb"\n[ \t]*--\S",
+    }
+    script.seek(0)
+    found, text = set[str](), b"\n"
+    while part := script.read(1 << 20):
+        text = text[-4000:] + part
+        found |= {name for name, pattern in patterns.items() if re.search(pattern, text)}
+    binary = "zero" in found or ("return" in found and not found & {"command", "short command"})
+    return [
+        *["--skip-binary-mode"] * (not binary),
+        *["--comments"] * (not found & {"block comment", "dashes"}),
+        *["--column-names"] * ("vertical" in found),
+    ]
+
+
+@contextmanager
+def _if_stopped(state: str) -> Iterator[None]:
+    """Adds a sentence to the message of a failure or an interruption."""
+    try:
+        yield
+    except HostError as error:
+        raise HostError(f"{error.message}\n  {state}") from None
+    except KeyboardInterrupt as interruption:
+        interruption.add_note(state)
+        raise
+
+
 class Database:
     """Raises CoordError."""
 
@@ -40,6 +82,10 @@ class Database:
             raise ConfigError(f"{self.name!r} must consist of letters, digits, _ and -")
         self._connection = connection
         self._agent = agent
+
+    @property
+    def is_connected(self) -> bool:
+        return self._connection.is_open
 
     def execute(self, sql: str) -> None:
         self._run("sql", io.BytesIO(sql.encode()), io.BytesIO())
@@ -61,7 +107,14 @@ class Database:
             raise ConfigError(
                 "this dump would not reach the standbys: take it with --set-gtid-purged=OFF"
             )
-        return self._run("session", script, results, "tables" if as_tables else "rows")
+        form = "tables" if as_tables else "rows"
+        options = [] if self.kind == "postgres" else _client_options(script)
+        with _if_stopped("Any statements that were committed stay in effect."):
+            try:
+                return self._run("session", script, results, form, *options)
+            except OSError as error:
+                notes = "".join(f"\n  {note}" for note in getattr(error, "__notes__", ()))
+                raise HostError(f"cannot write the results: {error.strerror}{notes}") from None
 
     def open_prompt(self) -> int:
         """Returns the client's exit status."""
@@ -71,9 +124,12 @@ class Database:
         """The file appears only when it is complete."""
         refuse_existing(path)
         try:
-            with NamedTemporaryFile(
-                dir=path.parent, prefix=".", suffix=".dump", delete=False
-            ) as draft:
+            with (
+                _if_stopped(f"{path} was not written."),
+                NamedTemporaryFile(
+                    dir=path.parent, prefix=".", suffix=".dump", delete=False
+                ) as draft,
+            ):
                 try:
                     self._run(
                         "backup",
@@ -108,23 +164,25 @@ class Database:
 
     def restore(self, path: Path) -> str:
         """Returns warnings."""
-        try:
-            with path.open("rb") as file:
+        if self.kind != "postgres":
+            state = (
+                "If the restore has begun, the database may be incomplete, and its user locked, "
+                "until a restore succeeds."
+            )
+            with _if_stopped(state), path.open("rb") as file:
                 warnings = self._run("restore", file, io.BytesIO())
-            if self.kind == "postgres":
-                warnings += self._run("replace_database", io.BytesIO(), io.BytesIO())
-            else:
+            with _if_stopped("The content is restored, but its user may be locked: restore again."):
                 self.execute(f"ALTER USER IF EXISTS `{self.name}` ACCOUNT UNLOCK")
-        except HostError as error:
-            state = "The database may be incomplete, and its user locked, until a restore succeeds."
-            if self.kind == "postgres":
-                state = "No part of a restore takes effect alone."
-            raise HostError(f"{error.message}\n  {state}") from None
-        return warnings
+            return warnings
+        state = "The database has all of its former content, or all of the backup's."
+        with _if_stopped(state), path.open("rb") as file:
+            warnings = self._run("restore", file, io.BytesIO())
+            return warnings + self._run("replace_database", io.BytesIO(), io.BytesIO())
 
     def _run(self, action: str, source: IO[bytes], target: IO[bytes], *more: str) -> str:
         what = "restore" if action == "replace_database" else action
-        return self._connection.stream(what, self._command(action, *more), source, target)
+        command = self._command(action, *more)
+        return self._connection.stream(what, command, source, target, self._agent.data)
 
     def _command(self, action: str, *more: str) -> list[str]:
         agent = self._agent

@@ -7,16 +7,23 @@
 set -euo pipefail
 action=$1 kind=$2 data=$3 port=$4 programs=$5 role=$6 name=$8
 read -r password < <(tr '\r' '\n' <"$7" | grep '[^[:space:]]')
+# Marks this script's sessions on the server: as their application's name, or as a lock that they hold.
+tag=coordctl-$$-$RANDOM
+repair='' # SQL that must follow if the present statement is stopped.
 
 if [[ $kind == postgres ]]; then
   PATH=${programs:-/usr/lib/postgresql/$(cat "$data/PG_VERSION")/bin}:$PATH
   PGHOST=$(sed -n 5p "$data/postmaster.pid")
   export PGHOST PGPORT=$port PGUSER=$role PGPASSWORD=$password PGDATABASE=$name
-  export PGTARGETSESSIONATTRS=primary PGOPTIONS='-c client_min_messages=error -c role=none'
+  options='-c role=none'
+  # This also ends a session that has changed its name.
+  (($(<"$data/PG_VERSION") < 14)) || options+=' -c client_connection_check_interval=100'
+  export PGAPPNAME=$tag PGTARGETSESSIONATTRS=primary PGOPTIONS="$options -c client_min_messages=error"
   for setting in {statement,lock,idle_session}_timeout default_transaction_read_only; do
     PGOPTIONS+=" -c $setting=0"
   done
   client=(psql --no-psqlrc --quiet --no-password --set ON_ERROR_STOP=1)
+  mark=()
   # A planned move does not wait for a session with the agents' name.
   dump=(env PGAPPNAME=coord-agent pg_dump --no-password --format=custom --no-subscriptions)
   blocked=(--no-align --tuples-only --command "SELECT 1 FROM pg_stat_activity one, pg_stat_activity dump
@@ -28,7 +35,8 @@ else
   login=(--no-defaults "--socket=$data/server.sock" "--user=$role" --max-allowed-packet=1G)
   login+=(--default-character-set=utf8mb4)
   [[ $kind == mysql ]] || login+=(--skip-ssl)
-  client=("$kind" "${login[@]}" --batch --skip-column-names --binary-mode)
+  client=("$kind" "${login[@]}" --batch --skip-column-names --binary-mode --skip-reconnect)
+  mark=("--init-command=SET @coordctl = GET_LOCK('$tag', 5)")
   dump=(dump_mysql)
   # These servers do not tell who holds a lock.
   blocked=(-e "SELECT 1 FROM information_schema.processlist
@@ -41,7 +49,34 @@ else
 fi
 
 sql() {
-  "${client[@]}" "$@"
+  "${client[@]}" "${mark[@]}" "$@"
+}
+
+# A server goes on with a statement whose client has gone, and commits it. Succeeds once none runs.
+end_sessions() {
+  local found end=$((SECONDS + 10))
+  while ((SECONDS < end)); do
+    if [[ $kind == postgres ]]; then
+      found=$(PGAPPNAME='' sql --dbname postgres --no-align --tuples-only <<<"SELECT
+        pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '$tag'") || return 1
+    else
+      found=$("${client[@]}" -e "SELECT IFNULL(IS_USED_LOCK('$tag'), '')") || return 1
+      [[ -z $found ]] || "${client[@]}" -e "KILL $found" || true
+    fi
+    sleep 0.2
+    [[ -n $found ]] || return 0
+  done
+  return 1
+} 2>/dev/null
+
+# The clients have got SIGTERM too. remote.sh passes the note on.
+stop() {
+  trap '' TERM
+  local note='the server runs none of its statements any more'
+  end_sessions || note='its last statement may still run or roll back: look at the sessions on the server'
+  [[ $action == backup ]] || echo "coord-deploy: note $note" >&4
+  [[ -z $repair ]] || "${client[@]}" -e "$repair"
+  exit 1
 }
 
 # Succeeds on a running primary, even if the database is missing.
@@ -50,18 +85,23 @@ probe() {
 }
 
 # A person's statements. Results are `rows` of tab-separated values, or `tables`. With `prompt`,
-# the input is a terminal too.
+# the input is a terminal too. Further arguments are options for the client of MariaDB or MySQL.
 session() {
-  export LC_CTYPE=C.UTF-8 PGCLIENTENCODING=UTF8 PGOPTIONS='-c role=none'
+  export LC_CTYPE=C.UTF-8 PGCLIENTENCODING=UTF8
   export PSQL_HISTORY=/dev/null MYSQL_HISTFILE=/dev/null # It would keep passwords.
+  if [[ $1 == prompt ]]; then
+    trap : INT
+    trap - TERM
+    trap 'trap "" HUP; end_sessions || true' EXIT # Unlike a signal's trap, it does not wait for the client.
+  fi
   # After a switchover, a client that reconnected could write to a standby.
   case $kind-$1 in
-    postgres-prompt) exec psql --no-psqlrc --no-password ;;
-    postgres-tables) sql --set QUIET=off --file=- ;;
-    postgres-rows) sql --no-align --tuples-only --field-separator=$'\t' --file=- ;;
-    *-prompt) exec "$kind" "${login[@]}" --skip-reconnect "$name" ;;
-    *-tables) sql --skip-reconnect --comments --table --column-names "$name" ;;
-    *-rows) sql --skip-reconnect --comments "$name" ;;
+    postgres-prompt) PGOPTIONS=$options psql --no-psqlrc --no-password ;;
+    postgres-tables) PGOPTIONS=$options sql --set QUIET=off --file=- ;;
+    postgres-rows) PGOPTIONS=$options sql --no-align --tuples-only --field-separator=$'\t' --file=- ;;
+    *-prompt) "$kind" "${login[@]}" "${mark[@]}" --skip-reconnect "$name" ;;
+    *-tables) sql "${@:2}" --table --column-names "$name" ;;
+    *-rows) sql "${@:2}" "$name" ;;
   esac
 }
 
@@ -91,11 +131,16 @@ restore_mysql() {
   create=$(sql <<<"CREATE DATABASE IF NOT EXISTS \`$name\`; SHOW CREATE DATABASE \`$name\`" | cut -f 2)
   sql <<<"ALTER USER IF EXISTS \`$name\` ACCOUNT LOCK"
   sql <<<"SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
-    WHERE '$name' IN (user, db) AND id != CONNECTION_ID()" | sql --force 2>/dev/null || true
+    WHERE '$name' IN (user, db) AND id != CONNECTION_ID()" | "${client[@]}" --force 2>/dev/null || true
+  repair=${create/DATABASE/DATABASE IF NOT EXISTS}
   sql <<<"SET foreign_key_checks = 0; DROP DATABASE \`$name\`; $create"
   # A row is longer as SQL. A session keeps the limit that was in force at its login.
-  limit=$(sql <<<'SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1 << 30')
-  sql --comments --skip-reconnect "--init-command=SET GLOBAL max_allowed_packet = $limit" "$name"
+  limit=$(sql <<<'SELECT @@GLOBAL.max_allowed_packet')
+  repair="SET GLOBAL max_allowed_packet = $limit"
+  sql <<<'SET GLOBAL max_allowed_packet = 1 << 30'
+  "${client[@]}" --comments "${mark[0]}, GLOBAL max_allowed_packet = $limit" "$name"
 }
 
+exec 4>&2
+trap stop TERM
 "$action" "${@:9}"

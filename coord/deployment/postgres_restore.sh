@@ -28,11 +28,8 @@ is_irreplaceable() {
 }
 
 restore_postgres() {
-  local file status=0
-  file=$(mktemp "$data/pgsql_tmp.XXXXXX") # A clone skips such names.
-  exec 3>"$file"
-  rm "$file"
-  cat >&3
+  local status=0
+  exec 3<&0 </dev/null # It is a file.
   clean_up
   trap clean_up EXIT
   create_missing_roles

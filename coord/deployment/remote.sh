@@ -2,13 +2,21 @@
 # The host's side of `coordctl deploy`. It runs as root for as long as the ssh connection lasts, and
 # uses only programs that every Debian system has.
 #
-# A request is a line with a size, and then a tar file of that size. Its member `arguments` names a
-# function below and that function's arguments, each ended by a zero byte. No shell parses them.
-# A reply is a line with the exit status and a size, and then the output.
+# The input consists of these messages:
+#   request SIZE INPUT [FOLDER]  A tar file of SIZE bytes follows, and then INPUT bytes for a stream,
+#                                which may be kept in FOLDER. The member `arguments` names a function
+#                                below and its arguments, each ended by a zero byte.
+#   begin                        Runs that function. So nothing ever runs on a part of its input.
+#   an empty line                The workstation is still there.
+# The first two get a reply: a line with the exit status and a size, and then the output.
+#
+# When the input ends or stays silent, a stream is stopped. Any other function runs to its end.
 set -u
 export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 umask 022
-state=/var/lib/coord-deploy
+state=/var/lib/coord-deploy lock_file=/run/coord-deploy.lock
+disks=(/var/tmp /var/lib /opt)
+silence_s=100 # Less than ssh needs to give up, so a stream has stopped when the workstation does.
 
 fact() {
   printf '%s\0' "$1" "$2" "$3"
@@ -198,7 +206,8 @@ place() {
   while (($#)); do
     make_folder "${1%/*}" "$3"
     keep_previous "$1"
-    install -T -m "$2" -o root -g "$3" "${#paths[@]}" "$1.coord-new"
+    install -T -m "$2" -o root -g "$3" "${#paths[@]}" "$1.coord-new" ||
+      { rm -f "$1.coord-new" "${paths[@]/%/.coord-new}"; return 1; } # They may have filled the disk.
     paths+=("$1")
     shift 3
   done
@@ -277,46 +286,143 @@ run() {
   timeout 30m "$@"
 }
 
-# Runs a command on the given number of bytes, which follow the request. Each part of its output is
-# a reply with the status 256, so neither has to fit on the disk. The last reply has its messages.
+# Runs a command on the request's input, which is a file. Each part of its output is a reply with the
+# status 256, so that need not fit on the disk. The last reply has its messages. To stop the command,
+# its process group gets SIGTERM repeatedly. It may describe the result after "coord-deploy: note ".
 stream() {
   set +e -o pipefail
   # shellcheck disable=SC2016
-  head -c "$1" <&7 | {
-    "${@:2}" 7<&- 8>&-
-    status=$?
-    cat >/dev/null
-    exit $status
-  } | SHELL=/bin/sh split --bytes=4M --filter='cat >part &&
+  "$@" </dev/fd/7 7<&- 8>&- | SHELL=/bin/sh split --bytes=1M --filter='cat >part &&
     echo "coord-deploy: reply 256 $(stat -c %s part)" && cat part && echo coord-deploy: ready' >&8
 }
 
-# Lasts as long as this script. The operation under way ends even if the connection is lost.
+# Lasts as long as this script. If the holder has lost its connection, prints what it is finishing.
 lock() {
-  flock --wait 5 9
+  flock --wait 5 9 || { cat "$lock_file"; return 1; }
+  : >"$lock_file"
+  : >"$work/locked"
+  # A power cut leaves these. Only the holder of the lock sends files.
+  find "${disks[@]/%//}" -maxdepth 1 -name '.coord-upload.*' -user root -exec rm -rf {} + || true
 }
 
-exec 9>/run/coord-deploy.lock
-chmod 600 /run/coord-deploy.lock
-work=$(mktemp -d /var/tmp/coord-deploy.XXXXXX) || exit
-trap 'rm -rf "$work"' EXIT
-echo "coord-deploy: ready"
-while read -r size; do
-  mkdir "$work/request"
-  head -c "$size" >"$work/tar" && [[ $(stat -c %s "$work/tar") == "$size" ]] || exit
-  tar -xmf "$work/tar" -C "$work/request" --no-same-owner || exit
-  mapfile -d '' arguments <"$work/request/arguments"
+refuse() {
+  echo "coord-deploy: reply 1 $(printf %s "$1" | wc -c)"
+  printf %s "$1"
+  exit 1
+}
+
+# Copies this many bytes of the input, however long they take. Fails if they stop coming.
+take() {
+  perl -e 'for (($left, $limit) = @ARGV; $left; $left -= $size) {
+      alarm $limit;
+      $size = sysread STDIN, $part, $left < 65536 ? $left : 65536 or exit 1;
+      print $part or die "$!\n";
+    }
+    close STDOUT or die "$!\n"' "$1" "$silence_s"
+}
+
+# Sets $disk to the folder with the most room, and refuses unless that has room for $1 bytes.
+choose_disk() {
+  local folder free most=0 needed=$((($1 >> 20) + 128))
+  for folder in "${disks[@]}" "${@:2}"; do
+    [[ -d $folder && -w $folder && $(stat -f -c %T "$folder") != tmpfs ]] || continue
+    free=$(($(stat -f -c '%a * %S' "$folder") >> 20))
+    ((free <= most)) || most=$free disk=$folder
+  done
+  ((most >= needed)) || refuse "it needs $needed MiB of free disk space in one of: ${disks[*]} ${*:2}"
+}
+
+# Leaves the tar file's members in the folder $request, and the input in descriptor 7.
+receive() {
+  local - disk=$work file error
+  set -o pipefail -o noclobber
+  (($1 < 1 << 20)) || choose_disk "$1"
+  request=$(mktemp -d "$disk/.coord-upload.XXXXXX") || exit
+  error=$({ take "$1" | tar -xmi -C "$request" --no-same-owner; } 2>&1) || refuse "$disk: $error"
+  mapfile -d '' arguments <"$request/arguments"
+  [[ ${arguments[0]} == stream ]] || return 0
+  (($2 < 1 << 20)) || choose_disk "$2" "$3"
+  file=$(mktemp -u "$disk/pgsql_tmp.XXXXXXXXXX") # PostgreSQL's clones skip such names.
+  umask 077
+  exec 7>"$file" || exit
+  umask 022
+  rm "$file"
+  chmod 644 /dev/fd/7 # The command may open it again, as another user.
+  error=$(take "$2" 2>&1 >&7) || refuse "$disk: $error"
+}
+
+operate() {
   (
     set -e
-    cd "$work/request"
-    [[ ${arguments[0]} == stream ]] || exec 7<&- 8>&-
+    cd "$request"
+    [[ ${arguments[0]} == stream ]] || exec 8>&-
     [[ ${arguments[0]} == lock ]] || exec 9>&-
     "${arguments[@]}"
-  ) 7<&0 8>&1 </dev/null >"$work/output" 2>"$work/errors"
-  status=$?
+  ) 8>&1 >"$work/output" 2>"$work/errors"
+  local status=$? kept
   kept=$((status ? 4000 : 1000000)) # A restore's warnings name all that it has left out.
   [[ $status == 0 && ${arguments[0]} != stream ]] || tail -c "$kept" "$work/errors" >>"$work/output"
-  rm -rf "$work/request" "$work/tar"
+  echo "$status" >"$work/status"
+  rm -rf "$request"
   echo "coord-deploy: reply $status $(stat -c %s "$work/output")"
   cat "$work/output"
+}
+
+# Sets $job to the operation's process group. All processes of a stream share the lock of a file.
+begin() {
+  rm -f "$work/status" "$work/running"
+  [[ ${arguments[0]} != stream ]] || { exec 6>"$work/running" && flock 6; } || exit
+  set -m
+  operate </dev/null &
+  job=$!
+  set +m
+  exec 6>&- 7>&-
+}
+
+# A process that is just being started can miss a signal, so it is repeated.
+stop_stream() {
+  for _ in {1..120}; do
+    # No process may run while another has ended: it would take that for the end of its input.
+    kill -STOP -- "-$job"
+    kill -TERM -- "-$job"
+    kill -CONT -- "-$job"
+    ! flock --wait 0.5 "$work/running" true || return 0
+  done
+  kill -KILL -- "-$job"
+}
+
+# The last line tells the workstation how a stream has ended.
+leave() {
+  local result=''
+  trap '' HUP INT TERM PIPE
+  if [[ -n $job ]]; then
+    [[ ! -e $work/locked ]] || echo "${arguments[0]}" >"$lock_file"
+    if [[ ${arguments[0]} == stream ]]; then
+      [[ -z $(jobs -r) ]] || stop_stream
+      result="$(cat "$work/status" || echo stopped) $(sed -n 's/^coord-deploy: note //p' "$work/errors" | tail -n 1)"
+    fi
+    wait
+  fi
+  rm -rf "$work" "$request"
+  exec 9>&-
+  [[ -z $result ]] || timeout 20 echo "coord-deploy: ended $result"
+} 2>/dev/null
+
+exec 9>>"$lock_file"
+chmod 600 "$lock_file"
+job='' request=''
+work=$(mktemp -d /var/tmp/coord-deploy.XXXXXX) || exit
+trap leave EXIT
+echo "coord-deploy: ready"
+while read -r -t "$silence_s" message size input folder; do
+  case $message in
+    request)
+      wait
+      job=''
+      receive "$size" "$input" "$folder"
+      echo "coord-deploy: reply 0 0"
+      ;;
+    begin) begin ;;
+    ?*) exit 1 ;;
+  esac
 done

@@ -30,7 +30,7 @@ def test_a_table_can_be_changed_while_the_link_is_stopped(make_cluster, database
     }
     limit = "SET lock_timeout = '25s'" if postgres else "SET lock_wait_timeout = 25"
 
-    def stream(what, command, source, target):
+    def stream(what, command, source, target, folder):
         words = command[command.index("bash") :]
         for old, new in changes.items():
             words = [word.replace(old, new) for word in words]

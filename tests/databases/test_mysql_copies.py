@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb"])]
 def service_database(host, name):
     """Runs the host's side of `coordctl service` here, without ssh and a change of user."""
 
-    def stream(what, command, source, target):
+    def stream(what, command, source, target, folder):
         words = command[command.index("bash") :]
         words = [word.replace("/opt/coord/bin/python", sys.executable) for word in words]
         done = subprocess.run(words, input=source.read(), capture_output=True, cwd=host.home)

@@ -6,6 +6,7 @@ import signal
 import subprocess
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryFile
 from types import SimpleNamespace
 
 import pytest
@@ -44,11 +45,12 @@ class Server:
         self.cluster, self.host = cluster, cluster.a
         self.file = cluster.dir / "monday.dump"
 
-    def stream(self, what, command, source, target):
+    def stream(self, what, command, source, target, folder):
         command = [word for word in command if not word.startswith("--chdir")]
-        done = subprocess.run(
-            command, input=source.read(), capture_output=True, cwd="/", check=False
-        )
+        with TemporaryFile() as file:
+            os.pwrite(file.fileno(), source.read(), 0)
+            os.fchmod(file.fileno(), 0o644)
+            done = subprocess.run(command, stdin=file, capture_output=True, cwd="/", check=False)
         if done.returncode:
             raise HostError(done.stderr.decode())
         target.write(done.stdout)

@@ -36,6 +36,10 @@ class Site:
     def close(self) -> None:
         self._cleanup.close()
 
+    def interrupt(self) -> list[str]:
+        """No thread begins another operation. Returns what is known of the present ones."""
+        return [*filter(None, [one.interrupt() for one in [*self._connections.values()]])]
+
     def gate(self, timeout_factor: float = 1) -> HealthGate:
         """A new one, which the caller closes."""
         return HealthGate(self.cluster, self.console, timeout_factor)
@@ -54,7 +58,7 @@ class Site:
             self._cleanup.callback(connection.close)
             self._connections[host.ssh] = connection
         if lock:
-            self._connections[host.ssh].lock()
+            self._connections[host.ssh].lock(self.console.show_waiting)
         return self._connections[host.ssh]
 
     def survey(self, hosts: list[Host]) -> tuple[dict[Host, Survey], list[str]]:

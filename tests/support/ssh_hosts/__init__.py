@@ -68,6 +68,10 @@ class Hosts:
         assert holder.stdout.readline() == b"ready\n"
         (self.folder / address).write_text(str(holder.pid))
 
+    def filter_input(self, command):
+        """What later connections send passes through this shell command."""
+        (self.folder / "filter").write_text(command)
+
     def path(self, host, path):
         return Path(f"/proc/{self.holders[host].pid}/root{path}")
 
