@@ -28,7 +28,8 @@ from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
 from coord.agent.router import ManagedRouter
-from coord.agent.settings import CheckKind
+from coord.agent.sdk_program import SdkProgram
+from coord.agent.settings import CheckKind, Run
 from coord.agent.witness import registry
 from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
@@ -101,7 +102,13 @@ class AgentRuntime:
             discover=config.discover,
             clock=self._clock,
         )
-        self._members: dict[str, ManagedMember] = {}
+        cluster = str(config.discover.cluster.expected)
+        self._sdk_programs = {
+            member.name: SdkProgram(member, cluster=cluster, host_clock=config.host_clock)
+            for member in config.members
+            if member.program.run == Run.SDK
+        }
+        self._members: dict[str, ManagedMember | SdkProgram] = {**self._sdk_programs}
         self._http: dict[str, HttpServer] = {}
         self._errors: dict[str, str] = {}
         self._routers = [ManagedRouter(settings, config) for settings in config.routers]
@@ -110,7 +117,9 @@ class AgentRuntime:
         """Runs until `stop` is set or, without a router, all members have failed. Then raises the
         first failure, if any."""
         members = self._config.members
-        names = [member.name for member in members] + [router.name for router in self._routers]
+        names = [member.name for member in members if member.name not in self._sdk_programs]
+        names += [program.guardian_name for program in self._sdk_programs.values()]
+        names += [router.name for router in self._routers]
         self._parent.retain_guardians(names)
         routers = [asyncio.create_task(router.run(self._parent)) for router in self._routers]
         try:
@@ -161,7 +170,10 @@ class AgentRuntime:
     async def _run_member(self, settings: MemberConfig, stop: asyncio.Event) -> None:
         """Runs one member. Its failure does not affect the others."""
         try:
-            await self._serve(settings, stop)
+            if program := self._sdk_programs.get(settings.name):
+                await program.run(self._parent, stop)
+            else:
+                await self._serve(settings, stop)
         except Exception as error:
             self._errors[settings.name] = str(error)
             if isinstance(error, CoordError):

@@ -22,6 +22,8 @@ class Run(IntEnum):
     """On the primary and on standbys. Hooks notify the program of its role."""
     PRIMARY = 1
     """Only while the member is primary."""
+    SDK = 2
+    """On every host. The program is the member, and the agent does not join the group."""
 
 
 class StopMode(IntEnum):

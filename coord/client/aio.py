@@ -30,7 +30,7 @@ from coord.client.runtime.loop_binding import LoopBinding
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory
-from coord.client.witness import VARIABLE, register, register_child
+from coord.client.witness import VARIABLE, refuse_group_of_own_agent, register, register_child
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.ids import SessionId
 from coord.core.replication import Replication, shorten
@@ -159,6 +159,7 @@ class Member(MemberAliases):
         self.group = group
         self.member = member
         self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
+        refuse_group_of_own_agent(group, self._endpoints)
         self._callbacks = (on_promote, on_demote, on_at_risk)
         self._state_file = state_file
         self._open_timeout_ms = open_timeout_ms

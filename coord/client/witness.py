@@ -11,11 +11,13 @@ nothing about a process: only the kernel's exit notification counts.
 
 import asyncio
 import json
+import os
 import socket
 import struct
+from collections.abc import Collection
 from typing import Any
 
-from coord.errors import CoordError, Unavailable, error_from_name
+from coord.errors import ConfigError, CoordError, Unavailable, error_from_name
 from coord.system.logqueue import sdk_logger
 from coord.system.process import ProcessStat, process_start_time, process_stat
 
@@ -84,6 +86,19 @@ def _peer_stat(writer: asyncio.StreamWriter) -> ProcessStat | None:
         return process_stat(peer_credentials(writer.get_extra_info("socket"))[0])
     except (OSError, AttributeError):  # Only Linux has the socket option.
         return None
+
+
+def refuse_group_of_own_agent(group: str, endpoints: Collection[str]) -> None:
+    """Raises ConfigError in a program whose agent holds the role in this group. The program would
+    be that agent's standby for ever, while the group looks healthy."""
+    get = os.environ.get
+    same_cluster = set(get("COORD_ENDPOINTS", "").split(",")).intersection(endpoints)
+    if get(VARIABLE) and get("COORD_ROLE") and get("COORD_GROUP") == group and same_cluster:
+        raise ConfigError(
+            f"this program cannot join '{group}', because the coord-agent that runs it holds the "
+            f'role: add the service with `coordctl service add --sdk`, or set run = "sdk" in '
+            f"agent.toml"
+        )
 
 
 async def register(socket: str, group: str, member: str) -> str:

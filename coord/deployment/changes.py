@@ -6,8 +6,10 @@ from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, HostPlan, Step, missing_programs, upgrade_action
 from coord.deployment.ssh import Connection, HostError, last_lines
-from coord.deployment.survey import AGENT, ask, main_file
+from coord.deployment.survey import AGENT, ask, main_file, member_statuses
 from coord.errors import ConfigError
+
+EXITS_MAX = 3
 
 
 def read_wheels(folder: Path) -> dict[str, bytes]:
@@ -168,9 +170,19 @@ class HostChanges:
             raise HostError(f"{error.message}{self.log(unit)}") from None
 
     def has_failed(self, unit: Unit) -> bool:
-        """Whether the unit has ended, and systemd will not start it again."""
+        """Whether the unit has ended, and systemd will not start it again, or its program
+        keeps ending."""
         _, state = self._connection.try_call("run", "systemctl", "is-active", "--", unit.name)
-        return state.strip() in ("failed", "inactive")
+        return state.strip() in ("failed", "inactive") or self.has_crash_loop(unit)
+
+    def has_crash_loop(self, unit: Unit) -> bool:
+        return self.program_exits(unit) >= EXITS_MAX
+
+    def program_exits(self, unit: Unit) -> int:
+        """How often a program with an SDK has ended since it last ran for a while. The cluster
+        learns of an exit only when the lease ends."""
+        statuses = member_statuses(self._connection, unit) if unit.sdk else []
+        return sum(status.get("exits", 0) for status in statuses)
 
     def log(self, unit: Unit) -> str:
         """The end of the unit's log, to append to a message."""

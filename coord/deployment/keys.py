@@ -84,11 +84,21 @@ class KeyGuard:
                 )
         if path.suffix in (".p12", ".pfx"):
             raise ConfigError(f"{path} may contain a key of the cluster: use PEM files instead")
-        if shared and (found or PRIVATE_KEY.search(content)):
+        # The libraries in a compiled program contain the headers of keys, and keys for self-tests.
+        if shared and not is_compiled(content) and (found or _has_key_header(content)):
             raise ConfigError(
                 f"{path} contains a private key, and would be copied to all hosts of the service: "
                 f"move it to hosts/HOST/ for each host that needs it"
             )
+
+
+def is_compiled(content: bytes) -> bool:
+    return content.startswith(b"\x7fELF")
+
+
+def _has_key_header(content: bytes) -> bool:
+    """The pattern alone would take seconds for a large file."""
+    return b"PRIVATE KEY-----" in content and bool(PRIVATE_KEY.search(content))
 
 
 def _certified_keys(content: bytes) -> Iterator[PublicKeyTypes]:

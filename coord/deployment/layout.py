@@ -58,6 +58,11 @@ class ServicePaths:
         return f"/var/lib/{self.user}"
 
     @property
+    def locks(self) -> str:
+        """Its own, in an access rule. No service has a slash in its name."""
+        return f"{self.name}/*"
+
+    @property
     def credentials(self) -> dict[str, str]:
         """The paths on a host, by their key in an agent's file."""
         names = {"ca": "ca.crt", "cert": "member.crt", "key": "member.key"}

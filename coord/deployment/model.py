@@ -49,7 +49,11 @@ class Unit:
     version: str = ""
     """The major version of an agent's database, or UNPINNED."""
     idle_standbys: bool = False
-    """The program runs only on the primary, so only a switchover shows whether it works."""
+    """The program works only on the primary, so only a switchover shows whether it can."""
+    sdk: bool = False
+    """The program is the member. Its agent only keeps it running."""
+    imports_coord: bool = False
+    """The program may load modules from the host's installation of coord at any time."""
     options: tuple[str, ...] = field(default=(), repr=False)
     """A router's command line."""
     options_at: str = ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_interface
 from pathlib import Path
+from typing import Final
 
 from coord.config import Config, certs
 from coord.config import load as load_config
@@ -26,11 +27,14 @@ from coord.deployment.layout import (
     SERVICE_NAME,
     SERVICE_NAME_RULE,
 )
-from coord.deployment.model import Deployment
+from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
+
+_JOINS_GROUP: Final = re.compile(rb"coord(\.(sync\.)?Member\(|\.\(\*Client\)\.Run\b)")
+"""In Python's source, and in the function names of a Go binary."""
 
 
 def add_service(
@@ -56,10 +60,10 @@ def add_service(
         sections = [*(host.section for host in new_hosts), texts.deploy_section(service, hosts)]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
         try:
-            load(directory)
+            agent, *_ = load(directory).units(service.name, "agent").values()
         except ConfigError as error:
             raise ConfigError(f"{service.name} was not added: {error.message}") from None
-    return addresses, list(_warnings(service, addresses))
+    return addresses, list(_warnings(service, addresses, agent))
 
 
 @contextmanager
@@ -78,6 +82,15 @@ def _check_options(service: NewService) -> None:
         raise ConfigError(f"{service.name!r} cannot name a service: use {SERVICE_NAME_RULE}")
     if bool(service.command) == bool(service.database):
         raise ConfigError("specify either a program after `--`, or --database")
+    if service.sdk and service.database:
+        raise ConfigError("--sdk is for a program of your own: leave it out for a database")
+    if service.sdk and service.http_check:
+        raise ConfigError(
+            "with --sdk, the program reports its own health: leave out --http-check, and give a "
+            "router --protocol http"
+        )
+    if service.sdk and service.virtual_ip:
+        raise ConfigError("with --sdk, no agent knows when to move a virtual IP: use --router")
     if service.database and service.http_check:
         raise ConfigError("a database has a check of its own: leave out --http-check")
     if (service.http_check or service.router) and not service.member_port:
@@ -159,7 +172,7 @@ def _write_folder(
         edits.create(folder / DROP_INS["router"] / "service.conf", texts.router_drop_in(service))
     for host in addresses:
         own = folder / HOSTS / host
-        agent = texts.agent_file(service, host, addresses, endpoints)
+        agent = texts.agent_file(service, host, addresses, endpoints, config.cluster.id)
         edits.create(own / AGENT_FILE, agent)
         for file in service.routers:
             edits.create(own / file, texts.router_file(service, file, host, endpoints))
@@ -168,7 +181,12 @@ def _write_folder(
         certs.issue(directory / CERTS, identity, kind="client")
 
 
-def _warnings(service: NewService, addresses: dict[str, str]) -> Iterator[str]:
+def _warnings(service: NewService, addresses: dict[str, str], agent: Unit) -> Iterator[str]:
+    if not service.sdk and any(_JOINS_GROUP.search(file.content) for file in agent.files):
+        yield (
+            f"the program seems to use an SDK of coord. If it is to hold the role itself, run "
+            f"`coordctl service remove {service.name}`, and add it with --sdk"
+        )
     if len(addresses) == 1:
         yield "with only one host, the service cannot fail over"
     if service.pool_transactions:

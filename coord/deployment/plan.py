@@ -36,6 +36,12 @@ AGENT_KEYS_FIXED = (
     *((kind, "data") for kind in DATABASES),
 )
 """They say which member an agent is, and where its data is."""
+SDK_KEYS = (
+    *(("member", key) for key in ("address", "cluster", "ca", "cert", "key", "token")),
+    *(("process", key) for key in ("run", "stop_mode", "stop_signal", "stop_timeout")),
+    ("agent", "host_clock"),
+)
+"""A program with an SDK gets them only at its start. It learns new endpoints from the nodes."""
 
 
 class Action(IntEnum):
@@ -176,7 +182,10 @@ def plan_host(
 
 
 def upgrade_action(unit: Unit) -> Action:
-    """A new version interrupts no program, and no caller of a router."""
+    """A new version interrupts no program, and no caller of a router. But a program that
+    imports coord must not mix the modules of two versions."""
+    if unit.imports_coord:
+        return Action.RESTART
     return {"node": Action.RESTART, "agent": Action.RELOAD, "router": Action.NONE}[unit.kind]
 
 
@@ -248,8 +257,9 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
         return Action.RELOAD
     if unit.kind == "agent":
         # The primary keeps its old command until another member has served with the new one.
-        is_new = _changed_agent_keys(unit, survey, [("process", "command")])
-        return Action.RESTART if is_new else Action.RECONFIGURE
+        if _changed_agent_keys(unit, survey, [("process", "command"), *SDK_KEYS * unit.sdk]):
+            return Action.RESTART
+        return Action.RELOAD if unit.sdk else Action.RECONFIGURE
     changed = _changed_node_keys(unit, survey)
     return Action.RELOAD if changed is not None and changed <= RELOADED_KEYS else Action.RESTART
 

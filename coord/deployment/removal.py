@@ -41,7 +41,7 @@ def _without_tables(path: Path, key: str, service: str) -> str:
     """A comment belongs to the table below it. tomlkit would delete it with the one above."""
     text = read_text(path)
     for table in tomlkit.parse(text).get(key, ()):
-        is_rule = table["name"].startswith(f"{service}@") and table.get("groups") == [service]
+        is_rule = table["name"].startswith(f"{service}@") and service in table.get("groups", ())
         if is_rule if key == "access" else table["name"] == service:
             section = tomlkit.dumps({key: AoT([table], parsed=True)})
             body = re.sub(r"(?m)^(\s|#.*$)*\Z", "", section.lstrip().partition("\n")[2])

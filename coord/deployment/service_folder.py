@@ -45,7 +45,7 @@ from coord.router.pgbouncer_config import read_sections
 from coord.router.pgbouncer_users import parse_users
 from coord.router.settings import PROTOCOLS, parse_listen_address
 
-FILE_BYTES_MAX: Final = 16 << 20
+FILE_BYTES_MAX: Final = 256 << 20
 POSTGRES_ROOT: Final = "/usr/lib/postgresql/"
 _FILE_NAME: Final = re.compile(r"\w[\w.@+-]*", re.ASCII)
 _DATABASES: Final[dict[type, Literal["postgres", "mariadb", "mysql"]]] = {
@@ -67,6 +67,8 @@ class ServiceFolder:
         self._guard = guard
         self._paths = ServicePaths(service.name)
         self._folder = directory / self._paths.source
+        self._shared: dict[Path, bytes] = {}
+        """The contents of the files for all hosts, so that a large one is in memory once."""
         self.virtual_ips: set[IPv4Address | IPv6Address] = set()
         """Those of the hosts that `units` has read."""
 
@@ -120,7 +122,10 @@ class ServiceFolder:
                 parse_passwords(password.content)
             except ValueError as error:
                 raise ConfigError(f"{password.source} {error}") from None
-        programs = [] if database else [member.program.command[0]]
+        program, sdk = member.program.command[0], member.program.run == Run.SDK
+        comes_with_coord = sdk and (program == "python3" or program.startswith("/opt/coord/"))
+        is_compiled = program in files and keys.is_compiled(files[program].content)
+        programs = [] if database or comes_with_coord else [program]
         if database == "mysql" and not re.search(r"(?m)^\s*programs\s*=", read_text(path)):
             programs = ["mysqld", "mysqladmin"]
         ports = [port for *_, port in ports_of(member)] + [one.port for one in agent.routers]
@@ -147,7 +152,9 @@ class ServiceFolder:
             virtual_ip=next((str(one.address.ip) for one in member.virtual_ips), ""),
             data=str(member.database.data) if member.database else "",
             version=version if database else "",
-            idle_standbys=not database and member.program.run == Run.PRIMARY,
+            idle_standbys=not database and member.program.run != Run.ALWAYS,
+            sdk=sdk,
+            imports_coord=sdk and not is_compiled,
         )
 
     def _program_files(
@@ -285,8 +292,12 @@ class ServiceFolder:
                 f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB: install it in another way, "
                 f"such as with a package"
             )
+        if shared and path in self._shared:
+            return self._shared[path]
         content = keys.read(path)
         self._guard.check(path, content, own=own, shared=shared)
+        if shared:
+            self._shared[path] = content
         return content
 
 

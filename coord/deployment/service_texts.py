@@ -38,6 +38,8 @@ _PRIVILEGED_PORTS: Final = range(1, 1024)
 class NewService:
     name: str
     command: tuple[str, ...] = ()
+    sdk: bool = False
+    """The program joins the group itself."""
     database: str = ""
     port: int = 0
     """0: the database's usual one, or none."""
@@ -79,11 +81,12 @@ def cluster_sections(service: NewService, hosts: list[str]) -> str:
         lines.append("by_progress = true  # Prefer the standby that has the most data.")
     if service.database in ("mariadb", "mysql"):
         lines.append('release_timeout = "1m"  # The time that the server has to stop.')
-    elif not service.member_port:
+    elif not (service.member_port or service.sdk):
         lines.append('release_timeout = "30s"  # Keep it above stop_timeout in the agent files.')
+    groups = [service.name, *[service.paths.locks] * service.sdk]
     for host in hosts:
         lines += ["", "[[access]]", f"name = {toml(service.paths.identity(host))}"]
-        lines += ['role = "member"', f"groups = {toml([service.name])}"]
+        lines += ['role = "member"', f"groups = {toml(groups)}"]
     return _text(lines)
 
 
@@ -98,7 +101,7 @@ def deploy_section(service: NewService, hosts: list[str]) -> str:
 
 
 def agent_file(
-    service: NewService, host: str, addresses: dict[str, str], endpoints: list[str]
+    service: NewService, host: str, addresses: dict[str, str], endpoints: list[str], cluster: str
 ) -> str:
     paths = service.paths
     address = join_address(addresses[host], service.member_port) if service.member_port else ""
@@ -109,7 +112,9 @@ def agent_file(
         f"group = {toml(service.name)}",
         f"id = {toml(host)}",
         *([f"address = {toml(address)}"] if address else []),
-        "drillable = true  # Operators may crash or freeze it with `coordctl drill run`.",
+        f"cluster = {toml(cluster)}  # It also stands for a cluster that is restored from this one."
+        if service.sdk
+        else "drillable = true  # Operators may crash or freeze it with `coordctl drill run`.",
         f"endpoints = {toml(endpoints)}",
         *(f"{key} = {toml(path)}" for key, path in paths.credentials.items()),
         "",
@@ -125,8 +130,14 @@ def agent_file(
 
 def _program(service: NewService, address: str) -> list[str]:
     lines = ["[process]", f"command = {toml(shlex.join(service.command))}"]
-    lines.append('run = "primary"  # Nothing runs on a standby.')
+    lines.append(
+        'run = "sdk"  # The program joins the group, and gets [member] as COORD_* variables.'
+        if service.sdk
+        else 'run = "primary"  # Nothing runs on a standby.'
+    )
     lines.append('stop_mode = "main"  # The program stops its own workers.')
+    if service.sdk:
+        return [*lines, 'stop_timeout = "1m"  # From SIGTERM until it must have left the group.']
     if service.command[0].rpartition("/")[2] == "nginx":
         lines.append('stop_signal = "QUIT"  # With TERM, nginx cuts off its requests.')
     # Callers wait while a server stops. A program without a port may take longer for its tasks.

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
+from typing import Any
 
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.ssh import Connection
@@ -105,6 +106,10 @@ def unit_named(name: str) -> Unit:
 
 
 def _members(connection: Connection, unit: Unit) -> list[MemberName]:
+    return [(entry["group"], entry["member"]) for entry in member_statuses(connection, unit)]
+
+
+def member_statuses(connection: Connection, unit: Unit) -> list[dict[str, Any]]:
     """The exit status tells the member's role, and the log may follow the JSON."""
     command = (AGENT, "--config", main_file(unit), "status", "--output", "json")
     _, output = connection.try_call("run", *command)
@@ -112,4 +117,4 @@ def _members(connection: Connection, unit: Unit) -> list[MemberName]:
         status, _ = json.JSONDecoder().raw_decode(output)
     except ValueError:
         return []
-    return [(entry["group"], entry["member"]) for entry in status.get("members", [])]
+    return list(status.get("members", []))

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"regexp"
+	"slices"
 	"time"
 
 	"coord.invalid/coord/internal/grant"
@@ -69,6 +71,17 @@ func checkName(what, name string) error {
 	return fmt.Errorf("%w: the %s %q must have 1 to 128 letters, digits or ._:@- and begin with a letter or digit", errInvalid, what, name)
 }
 
+// checkAgent refuses the group in which this program's agent holds the role. The program would be
+// that agent's standby for ever, while the group looks healthy.
+func (c *Client) checkAgent(group string) error {
+	sameCluster := slices.ContainsFunc(ConfigFromEnv().Endpoints, func(e string) bool { return slices.Contains(c.config.Endpoints, e) })
+	if os.Getenv("COORD_WITNESS") == "" || os.Getenv("COORD_ROLE") == "" || os.Getenv("COORD_GROUP") != group || !sameCluster {
+		return nil
+	}
+	return fmt.Errorf("%w: this program cannot join %q, because the coord-agent that runs it holds the role: "+
+		"add the service with `coordctl service add --sdk`, or set run = \"sdk\" in agent.toml", errInvalid, group)
+}
+
 // Run joins a group, and calls work in a new goroutine for each term that the member is granted.
 // Between terms the member is a standby. If the lease is renewed only within StopMargin, work is
 // cancelled and then called again under the same term. Run returns only when no work runs.
@@ -81,7 +94,7 @@ func checkName(what, name string) error {
 // Run waits through outages, and while another process has the ID. It returns a refusal such as
 // [ErrNotFound] or [ErrDenied] only before it has first joined; later it logs that and tries again.
 func (c *Client) Run(ctx context.Context, member Member, work Work) error {
-	if err := errors.Join(checkName("group", member.Group), checkName("member ID", member.ID)); err != nil {
+	if err := errors.Join(checkName("group", member.Group), checkName("member ID", member.ID), c.checkAgent(member.Group)); err != nil {
 		return err
 	}
 	bound, cancel := c.bind(ctx)

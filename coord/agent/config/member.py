@@ -101,6 +101,8 @@ def read_member(
             "on_standby",
             "has no program to notify: with run = 'primary', nothing runs on a standby",
         )
+    if program.run == Run.SDK:
+        _refuse_role_settings(table, sections, connection)
     state, socket = paths
     if isinstance(database, Postgres):
         database = replace(database, state=state)
@@ -116,6 +118,22 @@ def read_member(
         virtual_ips=read_virtual_ips(sections, hooks, has_program=bool(program.command)),
         shared=sections is table,
     )
+
+
+def _refuse_role_settings(table: Table, sections: Table, connection: Mapping[str, Any]) -> None:
+    """They act only through a session of the agent."""
+    process = sections.table("process")
+    for where, keys in (
+        (table, ("zone", "region", "priority", "nofailover", "drillable")),
+        (table, ("failsafe_address", "failsafe_listen")),
+        (process, ("start_timeout", "restarts", "within")),
+        (sections, ("check", "hooks", "http", "virtual_ip", "watchdog", *DATABASES)),
+    ):
+        for key in (key for key in keys if key in where):
+            message = 'has no effect with run = "sdk", because the program holds the role'
+            where.error(key, message, "remove it, and give the member's settings to the SDK")
+    if isinstance(connection["token"], Path):
+        process.error("run", "the program cannot be given token_file", "use token or a certificate")
 
 
 def _read_http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:

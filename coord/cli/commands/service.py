@@ -35,6 +35,12 @@ service.add_command(connection)
 @click.argument("name")
 @click.argument("command", metavar="[-- PROGRAM [ARGS]...]", nargs=-1)
 @click.option(
+    "--sdk",
+    is_flag=True,
+    help="The program uses an SDK of coord, and holds the role itself. It runs on all of the hosts,"
+    " gets its settings in COORD_* variables, and may take the locks NAME/*.",
+)
+@click.option(
     "--database",
     type=click.Choice(["postgres", "mariadb", "mysql"]),
     help="Run a new database instead of a program. Debian has no MySQL package, so install that"
@@ -50,8 +56,8 @@ service.add_command(connection)
 )
 @port_option(
     "--port",
-    help="The port on which it listens. A program is healthy while that accepts connections."
-    " Default for a database: 5432 or 3306.",
+    help="The port on which it listens. Without --sdk, a program is healthy while that accepts"
+    " connections. Default for a database: 5432 or 3306.",
 )
 @click.option(
     "--http-check",
@@ -84,7 +90,7 @@ service.add_command(connection)
     " temporary tables, LISTEN and, on Debian 12, prepared statements.",
 )
 def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: Any) -> None:
-    """Write the files of a service that runs on one host at a time.
+    """Write the files of a service that has one primary at a time.
 
     Run it in the directory from `coordctl init`. It adds a group and access rules to cluster.toml,
     and writes services/NAME/ and a certificate for each host. A database gets TLS, synchronous
@@ -120,6 +126,11 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
         if listen:
             routers = ", ".join(join_address(address, listen) for address in addresses.values())
             click.echo(f"{callers} connect to any of {routers}.")
+    if new.sdk:
+        click.echo(
+            f"The program must join the group $COORD_GROUP as $COORD_MEMBER. It may take the locks "
+            f"whose names begin with {name}/."
+        )
     if new.database:
         click.echo(
             f"The application's user and database are called {login['user']}, and its password is "

@@ -11,6 +11,8 @@ from coord.system.clock import monotonic_s, sleep
 from coord.wire.conditions import staleness_of
 
 Status = admin_pb2.GetStatusResponse
+Session = tuple[str, int]
+"""A member's process, and when it joined."""
 
 TIMEOUT_MS = 300_000
 """For each wait. It is as long as a database may take to start."""
@@ -48,6 +50,8 @@ class HealthGate:
         self.members: set[MemberName] = set()
         self.groups: dict[str, int] = {}
         """How many slots of each must be served."""
+        self._ended: dict[MemberName, Session | None] = {}
+        """The sessions of processes that were restarted. Each may be live until its lease ends."""
 
     def begin(self, members: Iterable[MemberName]) -> None:
         """Adds what works now, of the nodes, of these members and of their groups."""
@@ -146,6 +150,14 @@ class HealthGate:
         members = self.group(name[0]).members
         return next((member for member in members if member.id == name[1]), types_pb2.Member())
 
+    def session(self, name: MemberName) -> Session | None:
+        member = self.member(name)
+        is_live = member.state == "live"
+        return (member.incarnation, member.opened_at.ToMilliseconds()) if is_live else None
+
+    def note_restart(self, members: Iterable[MemberName]) -> None:
+        self._ended |= {name: self.session(name) for name in members}
+
     def running_on(self, host: Host) -> Iterator[str]:
         """The host's units that the cluster hears from."""
         for unit in host.units:
@@ -179,6 +191,8 @@ class HealthGate:
         member, label = self.member(name), "/".join(name)
         if member.state != "live":
             return f"{label} is {member.state}" if member.state else f"{label} has not joined"
+        if self.session(name) == self._ended.get(name):
+            return f"{label} has not joined since its restart"
         if member.health == types_pb2.HEALTH_FAILED:
             return f"{label} is unhealthy: {member.detail or 'no reason given'}"
         if member.slot_state not in ("", "serving"):

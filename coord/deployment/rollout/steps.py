@@ -1,6 +1,6 @@
 """Deploys one unit at a time: the nodes, the cluster's settings, the agents, and the routers."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -84,6 +84,9 @@ class Rollout:
     def _protect_what_works(self) -> None:
         """The cluster may not have answered at the start, for example for expired certificates."""
         self._gate.begin(name for task in self._tasks for name in task.step.members)
+        for host, step in self._needed("agent"):
+            if step.running and host.has_crash_loop(step.unit):  # It is live only now and then.
+                self._gate.members.difference_update(step.members)
 
     def _prepare(self, host: HostChanges) -> None:
         plan = host.plan
@@ -106,6 +109,8 @@ class Rollout:
         self._say(
             task, f"{'restarting' if task.step.running else 'starting'} {task.step.unit.name}"
         )
+        if task.step.unit.sdk and self._gate.look():
+            self._gate.note_restart(task.step.members)
         task.host.restart(task.step)
 
     def _await(self, tasks: list[Task], **options: Any) -> None:
@@ -116,14 +121,28 @@ class Rollout:
             gate.members.update(step.members)
         self._watch(tasks, **options)
 
-    def _watch(self, tasks: list[Task], **options: Any) -> None:
+    def _watch(
+        self, tasks: list[Task], also: Callable[[], Iterable[str]] = tuple, **options: Any
+    ) -> None:
         """Passes the gate, or raises NotHealthy with the log of the unit that does not work."""
 
         def failed() -> list[Task]:
             return [task for task in tasks if task.host.has_failed(task.step.unit)]
 
+        def problems() -> Iterator[str]:
+            yield from also()
+            for host, step in tasks:
+                unit = step.unit
+                name = unit.group, unit.member
+                if not unit.sdk or name not in self._gate.members:
+                    continue
+                if host.program_exits(unit):
+                    yield f"the program of {unit.group} has ended on {host.name}"
+                elif not self._gate.member(name).state:
+                    yield f"the program on {host.name} must join $COORD_GROUP as $COORD_MEMBER"
+
         try:
-            self._gate.wait(hopeless=lambda: bool(failed()), **options)
+            self._gate.wait(problems, hopeless=lambda: bool(failed()), **options)
         except NotHealthy as error:
             suspects = failed() or [task for task in tasks if self._has_problem(task.step)]
             log = suspects[0].host.log(suspects[0].step.unit) if suspects else ""
@@ -132,7 +151,9 @@ class Rollout:
     def _has_problem(self, step: Step) -> bool:
         if step.unit.kind == "node":
             return bool(self._gate.node_problem(step.unit.instance))
-        return any(map(self._gate.member_problem, step.members))
+        if any(map(self._gate.member_problem, step.members)):
+            return True
+        return any(host.has_crash_loop(step.unit) for host, one in self._tasks if one is step)
 
     # ---- certificates ----
 
@@ -253,7 +274,7 @@ class Rollout:
                     self._restart(task)
                 elif step.action:
                     self._watch([task], hold_s=CHECKS_S if step.write else REPORT_S)
-                    if self._has_problem(step) and self._pending(step):
+                    if self._has_problem(step) and (self._pending(step) or step.unit.sdk):
                         self._restart_broken(task)
             if any(group in gate.groups for group, _ in step.members):
                 self._await([task])
@@ -294,9 +315,10 @@ class Rollout:
         self._prepare(task.host)
         if self._has_problem(task.step):
             self._watch([task], hold_s=REPORT_S)  # It may be about to rejoin.
+        members = [*map(self._gate.member, task.step.members)]
         if self._has_problem(task.step):
             self._restart_broken(task)
-        elif not all(self._gate.member(n).HasField("restart_pending") for n in task.step.members):
+        elif not (task.step.unit.sdk or all(one.HasField("restart_pending") for one in members)):
             # The cluster cannot plan a restart with an agent of an older release.
             self._say(task, f"reloading {task.step.unit.name}")
             task.host.reload_agent(task.step.unit)
@@ -351,6 +373,9 @@ class Rollout:
         new files, but have not run the program with them."""
         if self._owns(task.step):  # A standby that was just restarted may not be promotable yet.
             self._await_successors({group for group, _ in task.step.members})
+        if task.step.unit.sdk:
+            self._restart_sdk_program(task, untried)
+            return
         for name in task.step.members:
             for planned in self._plan_restart(*name):
                 if planned.method == "switchover":
@@ -363,9 +388,35 @@ class Rollout:
         self._restart(task)
         self._await([task], hold_s=CHECKS_S)
 
+    def _restart_sdk_program(self, task: Task, untried: list[Task]) -> None:
+        """The cluster plans restarts only for agents' members. In a group with several slots, a
+        member hands over its share when it leaves."""
+        gate, (name,) = self._gate, task.step.members
+        gate.wait()
+        if self._owns(task.step):
+            group = gate.group(name[0])
+            others = (one for one in group.members if one.id != name[1] and one.state == "live")
+            if all(one.ineligible or one.nofailover or one.drained for one in others):
+                self._confirm(task, name, "no other member can take over")
+            elif len(group.slots) == 1:
+                self._switch_over(task, name, untried)
+            elif group.HasField("pause") or group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
+                self._confirm(task, name, "its slots do not move automatically")
+        self._apply(task)
+        try:
+            self._restart(task)
+            self._await([task], hold_s=CHECKS_S)
+        except NotHealthy as error:
+            if not (self._has_problem(task.step) and (task.step.write or task.step.remove)):
+                raise
+            self._roll_back([task])
+            result = f"The previous files are back on {task.host.name}."
+            raise NotHealthy(f"{error.message}\n  {result}") from None
+
     def _switch_over(self, task: Task, name: MemberName, untried: list[Task]) -> None:
         gate, group = self._gate, name[0]
         slot = gate.member(name).slots[0]
+        sessions = {one: gate.session(one) for _, step in untried for one in step.members}
         self._say(task, f"switching {group} over")
         try:
             self._cluster.switch_over(group, slot)
@@ -373,17 +424,24 @@ class Rollout:
             if isinstance(error, Rejected) or not untried:
                 raise
 
+        def fails(other: Task) -> bool:
+            unit, names = other.step.unit, other.step.members
+            if any(gate.member(one).health == types_pb2.HEALTH_FAILED for one in names):
+                return True
+            rejoined = any(gate.session(one) not in (None, sessions[one]) for one in names)
+            return unit.sdk and (rejoined or other.host.program_exits(unit) > 0)
+
         def failures() -> Iterator[str]:
             if slot in gate.member(name).slots:
                 yield f"{group} is on {name[1]} again"
-            for other in (one for _, step in untried for one in step.members):
-                if gate.member(other).health == types_pb2.HEALTH_FAILED:
-                    yield f"the new version fails on {other[1]}"
+            yield from (
+                f"the new version fails on {one.host.name}" for one in untried if fails(one)
+            )
 
         try:
             gate.wait(failures, hold_s=CHECKS_S, hopeless=lambda: any(failures()))
         except NotHealthy as error:
-            suspects = [other for other in untried if self._has_problem(other.step)]
+            suspects = [other for other in untried if fails(other) or self._has_problem(other.step)]
             if not (untried and (suspects or any(failures()))) or gate.member(name).state != "live":
                 raise  # The new version is not the cause, or the old primary cannot take over.
             suspect = (suspects or untried)[0]

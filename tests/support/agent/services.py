@@ -100,7 +100,7 @@ async def open_service(folder, hosts="ab", settings=""):
 def generated_tables(command, **options):
     """What `service add` writes about the program."""
     new = NewService(name=GROUP, command=tuple(shlex.split(command)), **options)
-    text = agent_file(new, "host", {"host": "127.0.0.1"}, [])
+    text = agent_file(new, "host", {"host": "127.0.0.1"}, [], "shop")
     return text[text.index("[process]") :]
 
 

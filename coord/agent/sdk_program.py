@@ -1,0 +1,126 @@
+"""Keeps a program running that joins its group itself, with an SDK (`run = "sdk"`).
+
+The agent has no session for it and sets no kill deadline, because the SDK enforces the lease. The
+program runs under a guardian, so it outlives a reload or a crash of the agent, and starts again
+only when all of its earlier processes have exited.
+"""
+
+import asyncio
+import logging
+import os
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from coord.agent.config.member import MemberConfig
+from coord.agent.file_calls import in_file_thread
+from coord.agent.parent_client import ParentClient
+from coord.agent.process.cgroup import name_for
+from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
+from coord.agent.settings import StopMode
+from coord.system import SystemClock
+
+log = logging.getLogger("coord.agent")
+
+RESTART_DELAYS_S: Final = (0.2, 1, 3, 10)
+"""After consecutive early exits. The last value repeats."""
+STABLE_S: Final = 10
+
+
+class SdkProgram:
+    def __init__(self, settings: MemberConfig, *, cluster: str, host_clock: str) -> None:
+        self._settings = settings
+        self.guardian_name = f"program {settings.member.group} {settings.member.id}"
+        """Not the member's name, so a reload that changes `run` takes over no program."""
+        self._environment = _environment(settings, cluster, host_clock)
+        self._process: GuardedProcess | None = None
+        self._exits = 0
+        """Since the program last ran for STABLE_S."""
+        self._last_exit = ""
+
+    def status(self) -> dict[str, object]:
+        """For `coord-agent status`, from which `coordctl deploy` reads `exits` and `trouble`."""
+        return {
+            "role": "unknown",
+            "program": "running" if self._process else "stopped",
+            "exits": self._exits,
+            "trouble": f"the program has ended: {self._last_exit}" if self._exits else "",
+        }
+
+    async def run(self, parent: ParentClient, stop: asyncio.Event) -> None:
+        """Returns when `stop` is set and the program has ended."""
+        state = self._settings.state
+        await in_file_thread(partial(state.mkdir, 0o700, parents=True, exist_ok=True))
+        connect_guardian = partial(
+            parent.connect_guardian,
+            self.guardian_name,
+            cgroup=name_for(state),
+            state=state,
+            exit_report_command=(),
+        )
+        processes = GuardianClient(SystemClock(), connect_guardian)
+        handoff = await processes.open()
+        self._process = handoff.main if handoff else None
+        stopping = asyncio.create_task(stop.wait())
+        try:
+            processes.set_handoff({})
+            while not stopping.done():
+                await self._run_once(processes, stopping)
+            if self._process:
+                log.info("stopping the program")
+                processes.stop(self._process)
+                await self._process.ended
+        finally:
+            stopping.cancel()
+            processes.set_handoff(None)
+            processes.close()
+
+    async def _run_once(self, processes: GuardianClient, stopping: asyncio.Future[bool]) -> None:
+        process = self._process = self._process or self._start(processes)
+        wait = partial(asyncio.wait, [process.ended, stopping], return_when=asyncio.FIRST_COMPLETED)
+        if not (await wait(timeout=STABLE_S))[0]:
+            self._exits = 0
+            await wait()
+        if stopping.done():
+            return
+        delay_s = RESTART_DELAYS_S[min(self._exits, len(RESTART_DELAYS_S) - 1)]
+        self._process, self._last_exit = None, process.ended.result().text
+        self._exits += 1
+        log.warning("the program has ended (%s), and restarts in %g s", self._last_exit, delay_s)
+        await asyncio.wait([stopping], timeout=delay_s)
+
+    def _start(self, processes: GuardianClient) -> GuardedProcess:
+        program = self._settings.program
+        log.info("starting the program, which is to join as %s", self._settings.name)
+        return processes.run(
+            program.command,
+            self._environment,
+            main=True,
+            stop=(program.stop_signal, program.stop_timeout_ms),
+            tree=True,
+            ordered=program.stop_mode == StopMode.MAIN,
+        )
+
+
+def _environment(settings: MemberConfig, cluster: str, host_clock: str) -> dict[str, str]:
+    """It lacks COORD_WITNESS, which is safe only for a program that registers its children."""
+    member, tls = settings.member, settings.member.tls
+    optional = {
+        "COORD_CLUSTER": cluster,
+        "COORD_CA": tls and tls.ca,
+        "COORD_CERT": tls and tls.cert,
+        "COORD_KEY": tls and tls.key,
+        "COORD_TOKEN": member.token,
+        "COORD_HOST_CLOCK": host_clock,
+    }
+    return {
+        "COORD_GROUP": member.group,
+        "COORD_MEMBER": member.id,
+        "COORD_ADDRESS": member.address,
+        "COORD_ENDPOINTS": ",".join(member.endpoints),
+        **{name: str(value) for name, value in optional.items() if value},
+        # So `python3` is the agent's own, which has the SDK.
+        "PATH": os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()]),
+        "PYTHONUNBUFFERED": os.environ.get("PYTHONUNBUFFERED", "1"),
+    }
