@@ -67,17 +67,20 @@ def test_a_stopped_standby_that_is_ahead_of_the_new_primary_is_rewound(make_clus
     assert list(c.home.glob("data.coord/replaced/*-wal-*/0*"))
 
 
-@pytest.mark.databases("postgres")
-def test_a_server_starts_although_another_process_has_the_pid_in_its_lock_files(make_cluster):
+@pytest.mark.parametrize("content", ["reused", "empty", "zeroed"])
+def test_a_server_starts_whatever_a_power_cut_has_left_in_its_lock_files(make_cluster, content):
     cluster = make_cluster(synchronous="off")
     a = cluster.a
-    a.options.append(f"unix_socket_directories={a.home}")
+    if cluster.database == "postgres":
+        a.options.append(f"unix_socket_directories={a.home}")
     cluster.bootstrap(a)
     a.crash()
     other = cluster.spawn("other", *cluster.as_account, "sleep", "600")
-    for file in (a.data / "postmaster.pid", a.home / f".s.PGSQL.{a.port}.lock"):
-        file.write_text(f"{other.pid}\n" + file.read_text().split("\n", 1)[1])
+    files = [*a.data.glob("*.pid"), *a.data.glob("*.sock.lock"), *a.home.glob(".s.PGSQL.*.lock")]
+    for file in files:
+        reused = f"{other.pid}\n" + file.read_text().split("\n", 1)[1]
+        file.write_text({"reused": reused, "empty": "", "zeroed": "\0" * len(reused)}[content])
     a.start()
     wait_for(a.writable)
-    assert a.log().count("is left over") == 2
+    assert a.log().count("is left over") == len(files) > 0
     assert other.poll() is None

@@ -19,7 +19,14 @@ def open_process(pid: int, start_time: int) -> int:
     `start_time` is as from `system.process_start_time`. Raises ProcessLookupError if that process
     is certainly gone, and another OSError if that is unknown.
     """
-    pidfd = pidfd_open(pid)
+    try:
+        pidfd = pidfd_open(pid)
+    except OSError as error:
+        if error.errno in (errno.EINVAL, errno.ENOENT):  # A thread may have the number now.
+            _check_namespace()
+            if start_time and process_start_time(pid) not in (None, 0, start_time):
+                raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH)) from None
+        raise
     try:
         _check_namespace()
         # Read after opening, so that it describes the process that the pidfd refers to.

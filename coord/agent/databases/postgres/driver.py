@@ -44,7 +44,6 @@ from coord.agent.databases.postgres.replication.standby import StandbyMonitor
 from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
 from coord.agent.databases.postgres.server.health import HealthCheck, RecoveryProgress
 from coord.agent.databases.postgres.server.local import PID_FILE, Server
-from coord.agent.databases.postgres.server.lock_files import clear_reused_pids
 from coord.agent.databases.postgres.server.program_copy import ProgramCopy
 from coord.agent.databases.postgres.server.reserve import ConnectionReserve
 from coord.agent.databases.postgres.server.session import SqlSession
@@ -230,11 +229,11 @@ class PostgresDriver(ServerDriver):
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
         self._lineage.marker.wait()
         self._lock.acquire()
-        clear_reused_pids(self._server)
         self._reload_due = False
         await self._require_port(self._server.settings)
         try:
             await self._cloner.recover()
+            self._server.clear_stale_pids()
             await self._archive.note_stop()
             facts = StartFacts(self._context, role_context, self._monitor)
             with retried():
@@ -245,6 +244,7 @@ class PostgresDriver(ServerDriver):
         self._executable = await asyncio.to_thread(self._programs.renew)
         self._problem = ""
         await self._require_port(self._server.settings)  # A clone may have taken hours.
+        self._server.clear_stale_pids()  # It may have brought a pid file, or other sockets.
 
     async def _run_step(self, facts: StartFacts, step: Step) -> None:
         server, cloner, role_context = self._server, self._cloner, facts.role_context

@@ -20,10 +20,10 @@ from coord.agent.databases.storage import files
 from coord.agent.databases.storage.flags import Flag
 from coord.agent.databases.storage.layout import MYSQL, POSTGRES, Layout, is_empty, work_directories
 from coord.agent.databases.storage.leftovers import adopt_leftovers
+from coord.agent.databases.storage.lock_files import may_be_server
 from coord.agent.databases.storage.replacement import NEW, SEALED, Replacement
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import Processes
-from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError, Unavailable
 from coord.net.addresses import validate_address
 
@@ -239,9 +239,7 @@ class DataDirectoryLock:
         self._locks = locks
 
     def _server_pid(self) -> int:
-        """The running server's pid, or 0. The pid may have been reused, so this also checks that
-        the process's working directory is the data directory, as it is for all supported
-        servers."""
+        """The running server's pid, or 0."""
         try:
             pid, owner = int(self._pid_file.read_text().split()[0]), self._pid_file.stat().st_uid
         except (FileNotFoundError, NotADirectoryError, ValueError, IndexError):
@@ -252,7 +250,7 @@ class DataDirectoryLock:
                 f"{error.strerror}. Make it readable for the agent"
             ) from None
         pid = abs(pid)  # PostgreSQL negates it in single-user mode.
-        return pid if may_work_in(pid, owner, self._data) else 0
+        return pid if may_be_server(pid, owner, self._data) else 0
 
 
 async def run_tool(processes: Processes, argv: Sequence[str], env: Mapping[str, str]) -> ExitStatus:

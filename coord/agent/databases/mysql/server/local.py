@@ -20,6 +20,7 @@ from coord.agent.databases.mysql.server.reload import Reloader
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectory
 from coord.agent.databases.storage.flags import Flag
+from coord.agent.databases.storage.lock_files import clear_stale_pids
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import RandomSource
@@ -133,6 +134,7 @@ class Server:
             if (self.data / NAME).exists():
                 self._configuration.write_files(statements)
                 self._reloader.record_start()
+                clear_stale_pids(self.data / PID_FILE, [Path(self._reloader.socket())])
             self._command = self.settings.as_account(self._configuration.command())
 
     def command(self) -> tuple[str, ...]:

@@ -35,8 +35,8 @@ from coord.agent.databases.postgres.server.connections import one_line
 from coord.agent.databases.postgres.server.local import PID_FILE, load_control, startup_problems
 from coord.agent.databases.postgres.server.roles import check_replication_role
 from coord.agent.databases.settings import SynchronousMode
+from coord.agent.databases.storage.lock_files import may_be_server
 from coord.agent.drivers.findings import Finding, warning
-from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError
 
 TOOL_TIMEOUT_S: Final = 20
@@ -120,7 +120,7 @@ def _running_port(data: Path) -> int:
     """0 if no server runs on these data."""
     with suppress(OSError, ValueError, IndexError):
         lines = read_text(data / PID_FILE).split("\n")
-        if may_work_in(abs(int(lines[0])), (data / PID_FILE).stat().st_uid, data):
+        if may_be_server(abs(int(lines[0])), (data / PID_FILE).stat().st_uid, data):
             return int(lines[3])
     return 0
 

@@ -25,11 +25,14 @@ from coord.agent.databases.replication.timeline import ControlFile, read_control
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import POSTGRES, is_empty
 from coord.agent.databases.storage.flags import Flag
+from coord.agent.databases.storage.lock_files import clear_stale_pids
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
 
 PID_FILE: Final = "postmaster.pid"
+DEFAULT_SOCKETS: Final = "/var/run/postgresql,/tmp"
+"""Distributions build the server with the first, and its source has the second."""
 PASSWORD_FILE: Final = "coord.password"
 DIRECTORIES: Final = (
     *("pg_wal", "global", "base", "base/[0-9]*", "pg_tblspc/*"),
@@ -254,6 +257,14 @@ class Server:
             argv += ("-c", f"{name}={value}")
         # The WAL receiver would prefer PGPASSWORD to the password file.
         return ("env", "-u", "PGPASSWORD", *self.settings.as_account(tuple(argv)))
+
+    def clear_stale_pids(self) -> None:
+        options = self.settings.parameters
+        with suppress(OSError, StorageError):
+            options = self.configuration.configured()
+        places = options.get("unix_socket_directories", DEFAULT_SOCKETS).split(",")
+        sockets = [self.data / one.strip(' "') / f".s.PGSQL.{self.settings.port}" for one in places]
+        clear_stale_pids(self.data / PID_FILE, sockets)
 
     def signal(self, number: signal.Signals) -> None:
         """Signals the postmaster, if there is one."""
