@@ -15,10 +15,12 @@ from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
 from coord.agent.config.missing_files import MissingFile, check_tls_files
+from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.databases.settings import Database
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.databases.storage.layout import DISCARD
+from coord.agent.databases.storage.layout import DISCARD, MYSQL, POSTGRES, work_directories
+from coord.agent.databases.storage.set_aside import SetAside
 from coord.agent.settings import Identity
 from coord.agent.virtual_ip.interface import find_faults, missing_capabilities
 from coord.client.witness import VARIABLE, ask
@@ -336,6 +338,11 @@ def reinit(
 
         known_nodes.restore(agent_config.state, agent_config.discover)
         primary = asyncio.run(_find_clone_source(identity))
+        layout = POSTGRES if isinstance(database, Postgres) else MYSQL
+        if not discard and files.entries(database.data):
+            # The agent would find this out only after it has stopped the server.
+            kept = SetAside(database, work_directories(database.data.resolve(), layout))
+            kept.check_limit(adding=True)
         if not yes:
             action = "DELETE" if discard else "Set aside"
             click.confirm(f"{action} the data in {database.data} and clone {primary}?", abort=True)

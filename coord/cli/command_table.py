@@ -40,7 +40,7 @@ SECTIONS = {
     },
     "Manage": {
         "group": "List, create, configure and delete groups (services that need a primary).",
-        "member": "List, drain, undrain and remove members.",
+        "member": "List, drain, undrain, clone and remove members.",
         "node": "List, add, remove and replace nodes, and transfer Raft leadership.",
         "drill": "Run, schedule and report on failover drills.",
         "agenda": "List and cancel scheduled switchovers, restarts and drills.",

@@ -37,7 +37,7 @@ pytestmark = pytest.mark.slow
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
 PARTS = {
-    "programs": r"role payments --member|psql|backup (save|restore|inspect)"
+    "programs": r"role payments --member|member reinit|psql|backup (save|restore|inspect)"
     r"|coordctl (certs|deploy|fence|init|lock|router|service|replace-host|recover|uninstall)",
     "removals": r"--now|drill run.*crash|end-wait|transfer-leader|member remove"
     r"|group (create|delete)|node (add|remove|replace)",
@@ -194,6 +194,7 @@ def check_directories(testbed):
         Path("monday.dump").touch()
         # tests/databases/test_life_cycle.py runs these on hosts. Here they are only parsed.
         with patch.object(Command, "invoke"):
+            run(*testbed.take("member reinit"))
             for line in testbed.take("coordctl (service|replace-host|recover|uninstall)"):
                 run(line)
         Path("ssh").write_text("#!/bin/sh\necho no such host\n")

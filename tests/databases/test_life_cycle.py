@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -118,6 +119,25 @@ def site(make_cluster, monkeypatch):
             for log in hosts.path(name, "/run/units").glob("coord-agent*.log"):
                 shutil.copy(log, cluster.dir / f"{name}.log")
         hosts.close()
+
+
+@pytest.mark.parametrize("state", ["healthy", "damaged"])
+def test_a_standby_is_cloned_again(site, state):
+    site.deploy()
+    primary = site.run("role orders").strip()
+    [standby] = site.servers.keys() - {primary}
+    data = site.hosts.path(standby, f"/var/lib/coord-orders/data-{site.servers[standby].port}")
+    assert "is the primary" in site.run(f"member reinit orders {primary} --yes", 3)
+    assert "Nothing was done" in site.run(f"member reinit orders {standby}", 1)
+    if state == "damaged":
+        [needed] = [*data.glob("global/pg_control"), *data.glob("ibdata1")]
+        [pid_file] = data.glob("*.pid")
+        needed.unlink()
+        os.kill(int(pid_file.read_text().split()[0]), signal.SIGKILL)
+        wait_for(lambda: "streaming" not in site.run("member list orders"))
+    assert "has a new copy" in site.run(f"member reinit orders {standby} --yes")
+    assert len(list(data.parent.glob(f"{data.name}.coord/replaced/*-data-*Z"))) == 1
+    site.assert_replicates()
 
 
 def test_a_released_directory_catches_up(site):

@@ -35,6 +35,10 @@ def test_reinit_of_a_running_standby(cluster):
     wait_for(lambda: b.count() == 4)
     assert len(replaced(b)) == 1
 
+    b.settings["keep_replaced"] = 1
+    assert answer(b"y\n") == 1
+    assert not (b.data / "coord.reinit").exists()
+
     cluster.crash()
     refused = b.agent("reinit", "--yes")
     assert refused.returncode == 1

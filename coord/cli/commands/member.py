@@ -1,4 +1,4 @@
-"""`coordctl member`: list, drain and remove the members of groups."""
+"""`coordctl member`: list, drain, clone and remove the members of groups."""
 
 from collections.abc import Iterator, Sequence
 
@@ -24,7 +24,7 @@ HEALTH_NAMES = {
 
 @click.group(cls=CommandGroup)
 def member() -> None:
-    """List, drain, undrain and remove members."""
+    """List, drain, undrain, clone and remove members."""
 
 
 @member.command("list")
@@ -181,3 +181,28 @@ def remove(settings: CliSettings, group: str, member: str, change: ChangeOptions
     with succeed_if_unchanged(settings, cluster, request):
         response = cluster.call(request, admin_pb2.RemoveMemberResponse)
     settings.show_change(response, change, f"{member} is removed from {group}.")
+
+
+@member.command()
+@group_argument()
+@click.argument("member", shell_complete=MEMBER)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+def reinit(settings: CliSettings, group: str, member: str, yes: bool) -> None:
+    """Replace the data of a database's standby with a new clone of the primary.
+
+    Run it in the cluster's directory. The old data are set aside on the member's host. It waits
+    until the member replicates, without a limit unless you give --timeout. If it is interrupted,
+    the clone goes on, and running it again meanwhile only waits.
+
+    \b
+    Example:
+      coordctl member reinit orders n2
+    """
+    from coord.cli.site import open_site
+    from coord.deployment.rollout.reinit import reinit_member
+
+    site = open_site(settings)
+    with site.console.progress_only():
+        reinit_member(site, group, member, yes=yes)
+    done = f"{member} of {group} has a new copy. `coordctl status` names the data that it keeps."
+    settings.show_result({"group": group, "member": member}, [done])
