@@ -13,6 +13,9 @@ FREE_MIB = 500
 """For Debian's Python and coord's own environment."""
 CLOCK_OFFSET_MAX_S = 1800
 """A new certificate is valid from an hour ago."""
+PYTHON_MIN = "3.11"
+"""As `requires-python` in pyproject.toml."""
+TESTED_DEBIANS = ("13", "12")
 
 
 def check_system(survey: Survey, now_s: int) -> Iterator[str]:
@@ -29,7 +32,29 @@ def check_system(survey: Survey, now_s: int) -> Iterator[str]:
         )
 
 
+def untested_system(survey: Survey) -> Iterator[str]:
+    system = " ".join(survey.get("host", "system").split()[:2])
+    if system.removeprefix("debian ") not in TESTED_DEBIANS:
+        yield (
+            f"it runs {system}, which is untested: coord is tested on Debian "
+            f"{' and '.join(TESTED_DEBIANS)}, so run a drill before you rely on it"
+        )
+
+
+def _check_python(survey: Survey) -> Iterator[str]:
+    """The version is unknown if Python is missing and apt has no lists yet."""
+    if python := survey.get("host", "python"):
+        if _release(python) < _release(PYTHON_MIN):
+            yield (
+                f"its python3 is Python {python}, and coord needs {PYTHON_MIN} or newer; use a "
+                f"distribution that has it, such as Debian {TESTED_DEBIANS[0]}"
+            )
+    elif any(untested_system(survey)):
+        yield f"it has no python3, and apt knows none; install Python {PYTHON_MIN} or newer"
+
+
 def check_installation(survey: Survey, package: Package) -> Iterator[str]:
+    yield from _check_python(survey)
     installed = survey.get("host", "version").removeprefix("coord-").removesuffix(".dist-info")
     if _release(installed) > _release(package.version):
         yield (

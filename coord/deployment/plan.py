@@ -149,6 +149,7 @@ def plan_host(
     if upgrade or missing:
         plan.install = " ".join([package.digest, *sorted({*databases, *missing})])
         plan.problems += host_checks.check_installation(survey, package)
+        plan.notes += host_checks.untested_system(survey)
     current = _parse_cluster(survey.get("text", CLUSTER_FILE))
     plan.new_node = current is None and any(unit.kind == "node" for unit in host.units)
     plan.problems += check_cluster(survey, cluster_id)

@@ -28,6 +28,9 @@ survey() {
   local -A answered=()
   # shellcheck source=/dev/null
   fact host system "$(. /etc/os-release && echo "$ID ${VERSION_ID:-} ${ID_LIKE:-}")"
+  # The Python that setup-debian would use.
+  fact host python "$({ /opt/coord/bin/python -V || python3 -V ||
+    apt-cache policy python3 | grep Candidate:; } | grep -oP ' \K\d+\.\d+')"
   fact host time "$(date +%s)"
   fact host free "$(df --output=avail --block-size=1M /opt | tail -n 1)"
   fact host addresses "$(hostname -I || true)"
@@ -166,6 +169,7 @@ install_packages() {
   echo 'disable *' >"$preset"
   # Without internet access, the lists that the host already has may be enough.
   apt-get -q update || true
+  export NEEDRESTART_SUSPEND=1 # It would restart the units of a release that has not excluded them.
   DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 install --yes --no-remove \
     --no-upgrade --no-install-recommends -- "$@"
   # systemd looks for this library only once, and ignores SocketBindDeny without it.
@@ -276,6 +280,8 @@ uninstall() {
   [[ ! -e $state/masked ]] || xargs systemctl unmask -- <"$state/masked"
   rm -f /usr/local/bin/{coordd,coordctl,coord-agent} \
     /etc/systemd/system/{coordd,coord-agent,coord-router}@.service
+  rm -f /etc/needrestart/conf.d/coord.conf
+  rmdir /etc/needrestart/{conf.d,} || true
   rm -rf /opt/coord /usr/local/lib/coord \
     "${state:?}"/{deployment,files,masked,new,origin,package,passwords,pending,previous}
   find /etc/coord "$state" -maxdepth 1 -type d -empty -delete || true

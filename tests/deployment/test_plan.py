@@ -97,6 +97,14 @@ def test_an_upgrade_restarts_only_the_node_and_reloads_unknown_agents_too(shop, 
     }
 
 
+@pytest.mark.parametrize("system", ["debian 13", "debian 14", "ubuntu 24.04 debian"])
+def test_an_untested_distribution_is_named_but_not_refused(shop, facts, system):
+    facts["host"] |= {"package": "", "system": system, "python": "3.11"}
+    planned = plan(shop, facts)
+    assert planned.problems == []
+    assert any("untested" in note for note in planned.notes) == (system != "debian 13")
+
+
 def test_an_interrupted_restart_is_made_up_for(shop, facts):
     facts["pending"][AGENT] = "RESTART"
     assert actions(shop, facts) == {AGENT: Action.RESTART}
@@ -126,6 +134,8 @@ def test_both_authorities_are_trusted_while_certificates_change(shop, facts, sta
     [
         ({("host", "system"): "debian 11"}, "install Debian 12 or newer"),
         ({("host", "system"): "fedora 40"}, "install Debian 12 or newer"),
+        ({("host", "package"): "", ("host", "python"): "3.9"}, "Python 3.9, and coord needs 3.11"),
+        ({("host", "package"): "", ("host", "system"): "ubuntu 22.04 debian"}, "no python3"),
         ({("host", "systemd"): ""}, "systemd is not running"),
         ({("host", "time"): "7200"}, "its clock differs"),
         ({("host", "package"): "", ("host", "free"): "20"}, "20 MiB free"),

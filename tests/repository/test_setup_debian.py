@@ -140,3 +140,17 @@ def test_clear_removes_only_the_virtual_ips_that_were_recorded(tmp_path):
     )
     assert [line.split()[3] for line in result.stdout.splitlines()] == ["10.9.9.1/24"]
     assert list(tmp_path.iterdir()) == []
+
+
+def test_needrestart_is_kept_from_every_unit_and_from_nothing_else():
+    rules = DEPLOY / "systemd/needrestart.conf"
+    assert f"{rules} /etc/needrestart/conf.d/coord.conf" in plan().stdout
+    units = [path.name.replace("@", "@a.read") for path in DEPLOY.glob("systemd/*.service")]
+    script = """
+        $nrconf{override_rc} = {qr(^dbus) => 0};
+        do(shift) // die;
+        %rules = %{$nrconf{override_rc}};
+        for $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$rules{$_} } keys %rules }
+    """
+    command = ["perl", "-e", script, rules, *units, "dbus.service", "coordinator@a.service"]
+    assert subprocess.check_output(command, text=True).split() == [*units, "dbus.service"]

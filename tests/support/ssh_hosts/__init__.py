@@ -25,7 +25,7 @@ done
 rm -rf /etc/coord* /opt/coord /var/lib/coord*
 mount -t tmpfs none /run
 mkdir -p /run/systemd/system /run/units /usr/local/sbin /etc/systemd/system
-echo ID=debian >/run/os-release
+{ echo ID=debian; echo VERSION_ID=13; } >/run/os-release
 mount --bind /run/os-release /etc/os-release
 for name in systemctl journalctl apt-cache apt-get dpkg-query python3 sync; do
   ln -sf "$2/programs" /usr/local/sbin/$name
