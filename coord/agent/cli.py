@@ -28,6 +28,7 @@ from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailabl
 from coord.net.addresses import split_host_port
 from coord.system.files import is_special
 from coord.system.imports import without_collection
+from coord.system.journal import as_error
 from coord.system.logqueue import stderr
 from coord.system.terminal import HELP_OPTIONS, echo, fit, terminal_width
 
@@ -185,7 +186,7 @@ async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
 
 
 def _print_error(error: CoordError) -> int:
-    echo(f"coord-agent: {error.message}", err=True)
+    echo(as_error(f"coord-agent: {error.message}"), err=True)
     return EXIT_CONFIG_ERROR if isinstance(error, ConfigError | NotFound) else EXIT_FAILURE
 
 

@@ -36,6 +36,7 @@ from coord.errors import ConfigError, CoordError
 from coord.net.addresses import PORTS, parse_listen
 from coord.system import ServiceManager, start_thread_pool
 from coord.system.fatal_errors import exit_on_fatal_errors
+from coord.system.journal import as_error
 from coord.system.logqueue import stderr
 from coord.system.terminal import HELP_OPTIONS
 from coord.system.timeouts import set_factor
@@ -218,7 +219,7 @@ async def _serve(
             return 0
         node = starting.result()
     except CoordError as error:
-        click.echo(f"coordd: {error.message}", err=True)
+        click.echo(as_error(f"coordd: {error.message}"), err=True)
         return EXIT_BAD_CONFIG if isinstance(error, ConfigError) else EXIT_FAILURE
     tune_gc()
     bound = {port: str(binding) for port, binding in node.bindings.items()}

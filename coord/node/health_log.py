@@ -13,6 +13,8 @@ LOST_AFTER_S = 1.0
 """A shorter time without a majority is an election."""
 FIRST_AFTER_S = 5.0
 """How long a node that has just started may take to find its majority."""
+BOOT_S = 120.0
+"""Until then, that is no error, because the other hosts may still be starting."""
 REPEAT_S = 60.0
 """A problem of the disk is logged again at this interval."""
 URGENT = (
@@ -26,24 +28,27 @@ class HealthLog:
     def __init__(self) -> None:
         self._had_majority = False
         self._lost_s: float | None = None
-        self._loss_logged = False
+        self._logged_level = logging.NOTSET
+        """At which the present lack of a majority has been logged."""
         self._logged_s: dict[str, float] = {}
         self._of_receipts: set[str] = set()
 
     def note_majority(self, quorum: bool, now_s: float) -> None:
         if quorum:
-            if self._loss_logged and self._lost_s is not None:
+            if self._logged_level and self._lost_s is not None:
                 after_ms = round((now_s - self._lost_s) * 1000)
                 log.warning("regained a majority of the nodes", extra={"after_ms": after_ms})
-            self._had_majority, self._lost_s, self._loss_logged = True, None, False
+            self._had_majority, self._lost_s, self._logged_level = True, None, logging.NOTSET
             return
         if self._lost_s is None:
             self._lost_s = now_s
         wait_s = LOST_AFTER_S if self._had_majority else FIRST_AFTER_S
-        if not self._loss_logged and now_s - self._lost_s >= wait_s:
-            self._loss_logged = True
+        lost_for_s = now_s - self._lost_s
+        level = logging.ERROR if self._had_majority or lost_for_s >= BOOT_S else logging.WARNING
+        if level > self._logged_level and lost_for_s >= wait_s:
+            self._logged_level = level
             what = "lost the majority" if self._had_majority else "has found no majority"
-            log.error(f"this node {what} of the nodes: it can neither grant nor renew leases")
+            log.log(level, f"this node {what} of the nodes: it can neither grant nor renew leases")
 
     def note_receipts(self, report: peer_pb2.NodeReport) -> None:
         warnings = {one.message for one in receipt_warnings([report])}

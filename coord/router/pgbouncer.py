@@ -65,6 +65,7 @@ SECRETS_INTERVAL_S: Final = 3.0
 START_TIMEOUT_S: Final = 90.0
 STOP_TIMEOUT_S: Final = 5.0
 
+_LOG_LEVELS: Final = {"LOG": logging.DEBUG, "ERROR": logging.ERROR, "FATAL": logging.ERROR}
 _LOG_LINE: Final = re.compile(r".*?\[\d+\] (\w+) (.*)")
 _CALLER_LOGIN: Final = re.compile(r"login attempt: db=.* user=(.*) tls=")
 
@@ -249,7 +250,7 @@ class PgBouncer:
                 f"{UNREPORTED_SEARCH_PATH}, so PgBouncer drops that start-up option: remove it "
                 "from track_extra_parameters, and restart the router"
             )
-        log.log(logging.DEBUG if level == "LOG" else logging.WARNING, "PgBouncer: %s", text)
+        log.log(_LOG_LEVELS.get(level, logging.WARNING), "PgBouncer: %s", text)
 
     def _run(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         """Replaces the background task of this name. If it fails, PgBouncer is ended."""

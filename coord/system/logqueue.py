@@ -26,6 +26,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from coord.system import journal
+
 QUEUE_MAX = 1024
 LINE_MAX = 1 << 15
 """Bytes of a message. journald would make a separate entry of what exceeds 48 KiB in a line."""
@@ -39,6 +41,8 @@ FORK_S = 0.01
 DROPPED = "%d log lines were dropped because the log was blocked or not writable"
 _CONTROL = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 """What ends a line, steers a terminal or changes the direction of text."""
+_UNMARKED = re.compile(rb"(?m)^(?!<\d>|I\d{4} |WARNING: All log messages before absl|$)")
+"""The start of a captured line, unless it has a priority or is only information from gRPC."""
 
 
 def _escape(line: str) -> str:
@@ -46,9 +50,10 @@ def _escape(line: str) -> str:
     return _CONTROL.sub(lambda found: json.dumps(found[0])[1:-1], line)
 
 
-def _encode(line: str) -> bytes:
+def _encode(line: str, level: int) -> bytes:
     text = f"\n{CONTINUED}".join(map(_escape, line[:LINE_MAX].rstrip("\n").split("\n")))
-    return text.encode(errors="backslashreplace")[:LINE_MAX] + b"\n"
+    data, prefix = text.encode(errors="backslashreplace")[:LINE_MAX], journal.prefix(level)
+    return prefix + data.replace(b"\n", b"\n" + prefix) + b"\n"
 
 
 class ReadsFiles:
@@ -123,14 +128,16 @@ class Output(logging.Handler):
         self.queue = LogQueue(self._report)
         self._target = descriptor
         self._captured: int | None = None
+        self._within_line = False
+        """Whether the captured output so far ends in an incomplete line."""
         self._reading = threading.Lock()
 
     def emit(self, record: logging.LogRecord) -> None:
         # A traceback shows lines of source files.
         if record.exc_info or any(isinstance(one, ReadsFiles) for one in record.args or ()):
-            self.queue.put(lambda: self._write(_encode(self._text(record))))
+            self.queue.put(lambda: self._write(_encode(self._text(record), record.levelno)))
         else:
-            self.write(self._text(record))
+            self.write(self._text(record), record.levelno)
 
     def _text(self, record: logging.LogRecord) -> str:
         try:
@@ -138,8 +145,8 @@ class Output(logging.Handler):
         except Exception:
             return f"cannot format the log message {record.msg!r}"
 
-    def write(self, line: str) -> None:
-        self.queue.put(partial(self._write, _encode(line)))
+    def write(self, line: str, level: int = logging.INFO) -> None:
+        self.queue.put(partial(self._write, _encode(line, level)))
 
     def capture(self) -> None:
         """Also queues what is written to the descriptor directly, as gRPC's C code does. Only for a
@@ -171,8 +178,14 @@ class Output(logging.Handler):
         """Queues what can be read from a non-blocking pipe. Another program's needs a `marker`."""
         with self._reading, suppress(BlockingIOError):
             data = os.read(pipe, READ_MAX)
-            write = partial(self._write_marked, marker) if marker else self._write
+            write = partial(self._write_marked, marker) if marker else self._write_captured
             self.queue.put(partial(write, data), lines=max(1, data.count(b"\n")))
+
+    def _write_captured(self, data: bytes) -> None:
+        rest, end, lines = data.partition(b"\n") if self._within_line else (b"", b"", data)
+        if data:
+            self._within_line = not data.endswith(b"\n")
+        self._write(rest + end + _UNMARKED.sub(journal.prefix(logging.WARNING), lines))
 
     def _write_marked(self, marker: str, data: bytes) -> None:
         """Also ends an incomplete line, which would swallow the start of the next message."""
@@ -190,7 +203,7 @@ class Output(logging.Handler):
 
     def _report(self, count: int) -> None:
         record = logging.LogRecord("coord", logging.WARNING, "", 0, DROPPED, (count,), None)
-        self._write(f"{self.format(record)}\n".encode())
+        self._write(_encode(self.format(record), record.levelno))
 
 
 _deferred = contextvars.ContextVar("deferred", default=False)

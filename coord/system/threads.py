@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from coord.errors import Fatal
+from coord.system.journal import as_error
 
 THREAD_START_TIMEOUT_S = 10
 """How long to wait for threads to start. It takes milliseconds, even on a busy machine."""
@@ -59,5 +60,5 @@ NO_THREAD = (
 
 
 def _exit_without_thread(*_: object) -> None:
-    os.write(2, f"{NO_THREAD}\n".encode())
+    os.write(2, f"{as_error(NO_THREAD)}\n".encode())
     os._exit(1)

@@ -92,3 +92,10 @@ def test_an_election_is_not_logged_as_a_lost_majority(caplog):
     for now_s, quorum in ((0, False), (2, False), (3, True), (4, False), (4.75, False), (5, True)):
         health.note_majority(quorum, now_s)
     assert not caplog.records
+
+
+def test_waiting_for_other_hosts_to_boot_is_no_error_at_first(caplog):
+    health = HealthLog()
+    for now_s in (0, 6, 60, 130, 200):
+        health.note_majority(False, now_s)
+    assert [record.levelname for record in caplog.records] == ["WARNING", "ERROR"]

@@ -35,6 +35,8 @@ from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.agent")
 
+BOOT_MS: Final = 120_000
+"""For this long, nodes that do not answer are no error: their hosts may still be starting."""
 JOIN_TIMEOUT_MS: Final = 10_000
 JOIN_RETRY_S: Final = 1.0
 """Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
@@ -106,6 +108,7 @@ class GroupSession:
         FATAL_JOIN_ERRORS.
         """
         stopping = asyncio.create_task(stop.wait())
+        began_ms, logged_level = self._now(), logging.NOTSET
         while not stop.is_set():
             before_attempt()
             self.member._prepare_move = self.prepare_move
@@ -122,11 +125,13 @@ class GroupSession:
                 raise
             except CoordError as error:
                 refused = not isinstance(error, Unavailable)
-                if self.join_error != error.message:
-                    self.join_error = error.message
+                is_late = self._now() - began_ms >= BOOT_MS
+                level = logging.ERROR if refused or is_late else logging.WARNING
+                if (self.join_error, logged_level) != (error.message, level):
+                    self.join_error, logged_level = error.message, level
                     offline = may_start and not refused
                     meanwhile = "the server runs read-only" if offline else "nothing is started"
-                    log.error("not joined yet, %s: %s", meanwhile, error.message)
+                    log.log(level, "not joined yet, %s: %s", meanwhile, error.message)
                 self.member = self._new_member(None, MemberMs(0))
                 if may_start:
                     self._apply(self._supervisor.join_failed(self._now(), refused=refused))

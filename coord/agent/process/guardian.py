@@ -76,7 +76,8 @@ from coord.agent.process.linux import (
     set_process_name,
     signal_group,
 )
-from coord.system import steady_ns
+from coord.agent.process.server_log import ServerLog, needs_relay
+from coord.system import journal, steady_ns
 from coord.system.host_clock import read_host_clock
 from coord.system.logqueue import Output, stderr, stdout
 
@@ -110,6 +111,7 @@ class Guardian:
         self._relayed: dict[int, Output] = {}
         self._hook_output = [self._relay_to(stdout), self._relay_to(stderr)]
         """Hooks and checks write here, so that a blocked log cannot stall a demotion."""
+        self._server_log = ServerLog()
         self._jobs = Jobs(self)
         self._armed: KillDeadline | None = None
         self._unsent = False
@@ -141,6 +143,7 @@ class Guardian:
         return self._jobs.exit_report
 
     def flush(self) -> None:
+        self._server_log.close(FLUSH_S)
         for pipe, output in self._relayed.items():
             output.copy_from(pipe, OUTPUT_MARKER)
             output.queue.flush(FLUSH_S)
@@ -227,8 +230,10 @@ class Guardian:
     log = staticmethod(log)
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
+        errors = self._server_log.descriptor() if main and needs_relay(argv) else 2
         if pid := fork():
             return pid
+        own_errors = 2
         try:
             os.setsid()
             die_with_parent(self.pid)
@@ -237,11 +242,16 @@ class Guardian:
             reset_signals()
             if not (main and self._stdin):
                 os.dup2(os.open(os.devnull, stop_order.STDIN_FLAGS), 0)
+            if journal.IN_USE:
+                own_errors = os.dup(2)
             if not main:
                 for number, pipe in enumerate(self._hook_output, 1):
                     os.dup2(pipe, number)
+            elif errors != 2:
+                os.dup2(errors, 2)
             os.execvpe(argv[0], argv, {**os.environ, **env})
         except OSError as error:
+            os.dup2(own_errors, 2)
             log(f"cannot run {argv[0]}: {error.strerror}")
             stderr.queue.flush()
         finally:

@@ -1,6 +1,7 @@
 """Linux process and signal primitives for the guardian and the parent. Standard library only."""
 
 import ctypes
+import logging
 import os
 import signal
 import socket
@@ -17,9 +18,9 @@ HANDLED_SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def log(text: str) -> None:
+def log(text: str, level: int = logging.ERROR) -> None:
     """Writes a log line. Never blocks or raises."""
-    stderr.write(f"coord-agent: {text}")
+    stderr.write(f"coord-agent: {text}", level)
 
 
 def set_process_name(name: str) -> None:

@@ -6,6 +6,7 @@ lease expires. If anything prevents the kill (a process stuck in the kernel, hea
 host is reset instead.
 """
 
+import logging
 import sys
 from contextlib import suppress
 
@@ -110,7 +111,8 @@ class WatchdogDevice:
 
     def _give_up(self, reason: str) -> None:
         self._disarm()
-        log(f"the watchdog {self._device} cannot be used: {reason}")
+        level = logging.ERROR if self._required else logging.WARNING
+        log(f"the watchdog {self._device} cannot be used: {reason}", level)
         if self._required:
             sys.exit(1)
 

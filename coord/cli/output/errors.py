@@ -29,6 +29,7 @@ from coord.errors import (
     Unauthenticated,
     Unavailable,
 )
+from coord.system.journal import as_error
 
 FAILED = 1
 WRONG_USAGE = 2
@@ -57,9 +58,10 @@ def print_error(error: CoordError, ctx: click.Context) -> None:
     summary, hint = split_hint(error.message)
     hint = hint or error.facts.get("next") or next_command(error, ctx)
     hint = with_connection_options(hint, ctx)
-    click.echo(f"{colorize('error:', BAD, bold=True)} {summary or error.reason}", err=True)
+    text = f"{colorize('error:', BAD, bold=True)} {summary or error.reason}"
+    click.echo(as_error(text), err=True)
     if hint:
-        click.echo(f"{colorize('next:', WARN, bold=True)}  {hint}", err=True)
+        click.echo(as_error(f"{colorize('next:', WARN, bold=True)}  {hint}"), err=True)
 
 
 def with_connection_options(hint: str, ctx: click.Context) -> str:

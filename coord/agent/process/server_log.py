@@ -1,0 +1,98 @@
+"""Passes a database server's log on to the journal, with the priority that each line names.
+
+No line is dropped. A blocked journal blocks the server, as if that wrote there itself, but not the
+guardian's event loop. Standard library only.
+"""
+
+import _thread
+import logging
+import os
+import re
+import select
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from coord.system import journal
+from coord.system.logqueue import LINE_MAX
+
+_SERVERS: Final = ("postgres", "mariadbd", "mysqld")
+_LEVEL: Final = re.compile(rb"\b([A-Z]+[1-5]?):  |\[(Note|System|Warning|ERROR)\] ")
+_LEVEL_WITHIN: Final = 400
+"""Bytes from the start of a line."""
+_LEVELS: Final = {
+    # PostgreSQL's ERROR ends a statement, and FATAL a session, such as one that comes too early.
+    **dict.fromkeys((b"WARNING:  ", b"ERROR:  ", b"FATAL:  ", b"[Warning] "), logging.WARNING),
+    b"[ERROR] ": logging.ERROR,
+    b"PANIC:  ": logging.CRITICAL,
+}
+_CONTINUATIONS: Final = (b"DETAIL", b"HINT", b"QUERY", b"CONTEXT", b"LOCATION", b"STATEMENT")
+_PRIMARY_AWAY: Final = re.compile(rb"(?i)error (re)?connecting to|packet from server.*: Lost conn")
+"""A standby of MariaDB or MySQL reports these whenever the primary stops, or starts after it."""
+
+
+def needs_relay(argv: list[str]) -> bool:
+    if argv[0] == "setpriv" and "--" in argv[:-1]:
+        argv = argv[argv.index("--") + 1 :]
+    return journal.IN_USE and os.path.basename(argv[0]) in _SERVERS
+
+
+def with_levels(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    """An item without a line end is continued by the next."""
+    level, is_start = logging.INFO, True
+    for line in lines:
+        if is_start and not line.startswith(b"\t"):
+            found = _LEVEL.search(line, 0, _LEVEL_WITHIN)
+            if not found:
+                level = logging.INFO
+            elif found[1] not in _CONTINUATIONS:
+                level = _LEVELS.get(found[0], logging.INFO)
+            if level == logging.ERROR and _PRIMARY_AWAY.search(line, 0, _LEVEL_WITHIN):
+                level = logging.WARNING
+        is_start = line.endswith(b"\n")
+        yield level, line
+
+
+class ServerLog:
+    def __init__(self) -> None:
+        self._writer: int | None = None
+        self._ended = threading.Event()
+
+    def descriptor(self) -> int:
+        """For a server's stderr. It is the journal itself if no thread can be started."""
+        if self._writer is None:
+            ends = os.pipe()
+            try:
+                _thread.start_new_thread(self._relay, ends[:1])
+            except (RuntimeError, MemoryError):
+                for end in ends:
+                    os.close(end)
+                return 2
+            self._writer = ends[1]
+        return self._writer
+
+    def close(self, timeout_s: float) -> None:
+        """Waits for the last lines of a server that has exited."""
+        if self._writer is not None:
+            os.close(self._writer)
+            self._writer = None
+            self._ended.wait(timeout_s)
+
+    def _relay(self, reader: int) -> None:
+        with open(reader, "rb") as pipe:
+            while not self._ended.is_set():
+                with suppress(MemoryError):
+                    for level, line in with_levels(iter(partial(pipe.readline, LINE_MAX), b"")):
+                        _write(journal.prefix(level) + line.removesuffix(b"\n") + b"\n")
+                    self._ended.set()
+
+
+def _write(data: bytes) -> None:
+    with suppress(OSError):
+        while data:
+            try:
+                data = data[os.write(2, data) :]
+            except BlockingIOError:
+                select.select([], [2], [])
