@@ -16,6 +16,7 @@ from coord.config.chains import longest_lived_path, parse
 from coord.system import SystemClock
 from coord.tls import openssl, pem
 from coord.tls.names import covers
+from coord.tls.nodes_ca import is_nodes_ca, trusted_for_nodes
 
 CLIENT_CHAIN_MAX: Final = 5
 """The search for a path can take a time that grows exponentially with the length of a chain."""
@@ -57,8 +58,14 @@ def find_problems(
         found.insert(0, openssl.describe_load_error(error))
     else:
         found += _issuer_date_problems(*usable, now)
-        if parse(usable[0]) == [leaf] and leaf.issuer != leaf.subject:
+        anchors = [one for one in pem.certificates(usable[0]) if not is_nodes_ca(one)]
+        if [one.der for one in anchors] == [
+            pem.certificates(cert)[0].der
+        ] and leaf.issuer != leaf.subject:
             found.append("`cert` was not issued by `ca`")  # No other node would be trusted.
+        trusted = trusted_for_nodes(usable[0])
+        if trusted != usable[0] and not longest_lived_path(parse(usable[1]), parse(trusted)):
+            found.append("`cert` was not issued by the nodes' CA in `ca`, so clients refuse it")
     return found
 
 

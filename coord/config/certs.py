@@ -6,6 +6,8 @@ The names in a certificate:
     client   URI coord:client:NAME and no DNS name, so it cannot be used as a node's
     server   the hosts of a database; it cannot be used as a client's
 
+Only a node's certificate comes from the nodes' CA (see `coord.tls.nodes_ca`), if ca.crt has one.
+
 Any other CA works too, as long as it issues certificates with the nodes' names only to the nodes.
 `find_problems` checks whether a certificate is usable.
 """
@@ -31,6 +33,7 @@ from coord.config.chains import is_signed_by, parse
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
 from coord.system.files import is_special, write_atomically
+from coord.tls import nodes_ca
 
 __all__ = [
     "AUTHORITY",
@@ -56,6 +59,7 @@ COMMON_NAME_MAX: Final = 64
 BACKDATE: Final = timedelta(hours=1)
 """Certificates are valid from this long before they are issued, to allow for clock skew."""
 _SERVER_ONLY: Final = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+_NODES_UNIT: Final = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, nodes_ca.UNIT)
 
 
 def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
@@ -78,7 +82,7 @@ def rotate_authority(
     # Some TLS libraries cannot tell two CAs with the same subject apart.
     new, key = _new_authority(f"{name[:34]} authority {current_time():%F %T}", days)
     # In this order, ca.key always belongs to a certificate in ca.crt.
-    bundle = _write_bundle(folder, [new, *trusted])
+    bundle = _write_bundle(folder, [*new, *trusted])
     _replace(folder / f"{AUTHORITY}.key", _key_pem(key), 0o600)
     return bundle
 
@@ -90,7 +94,7 @@ def _archive_authority(folder: Path) -> None:
             f"the last rotation in {folder} is not finished: renew and install all certificates, "
             f"then run `coordctl certs retire`"
         )
-    archived = f"{old.serial_number:x}"
+    archived = f"{old[0].serial_number:x}"
     if not (folder / PREVIOUS / f"{archived}.crt").exists():
         _write(folder / PREVIOUS, archived, old, old_key)
 
@@ -134,7 +138,7 @@ def is_retired(folder: Path) -> bool:
 
 def issued_names(folder: Path) -> list[str]:
     """The names of the certificates in `folder` that its current or an earlier CA issued."""
-    authorities = [_load_authority(folder)[0], *_previous_authorities(folder)]
+    authorities = [*_load_authority(folder)[0], *_previous_authorities(folder)]
     return [
         name
         for name, certificate in _issued(folder).items()
@@ -155,26 +159,39 @@ def _issued(folder: Path) -> dict[str, x509.Certificate]:
 
 def _previous_authorities(folder: Path) -> list[x509.Certificate]:
     files = (folder / PREVIOUS).glob("*.crt")
-    return [x509.load_pem_x509_certificate(file.read_bytes()) for file in files]
+    return [ca for file in files for ca in x509.load_pem_x509_certificates(file.read_bytes())]
 
 
 def _replaced_authorities(folder: Path) -> list[x509.Certificate]:
     """The CAs that no longer sign but are still in ca.crt."""
-    current, previous = _load_authority(folder)[0], _previous_authorities(folder)
-    return [ca for ca in _load_bundle(folder) if ca in previous and ca != current]
+    current = _load_authority(folder)[1].public_key()
+    previous = [ca.public_key() for ca in _previous_authorities(folder)]
+    return [
+        ca for ca in _load_bundle(folder) if (key := ca.public_key()) in previous and key != current
+    ]
 
 
-def _new_authority(name: str, days: int) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+def _new_authority(
+    name: str, days: int
+) -> tuple[list[x509.Certificate], ec.EllipticCurvePrivateKey]:
+    """The root comes first, because some programs read only one certificate of a file."""
     key = ec.generate_private_key(ec.SECP256R1())
-    subject = _subject(name)
-    usage = _usage(signs=False, certifies=True)
-    certificate = (
-        _builder(subject, subject, key.public_key(), days)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(usage, critical=True)
-        .sign(key, hashes.SHA256())
-    )
-    return certificate, key
+    root, public = _subject(name), key.public_key()
+
+    def sign(subject: x509.Name, lifetime: timedelta, path_length: int) -> x509.Certificate:
+        return (
+            _builder(subject, root, public, lifetime)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
+            .add_extension(_usage(signs=False, certifies=True), critical=True)
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(public), critical=False
+            )
+            .sign(key, hashes.SHA256())
+        )
+
+    # Earlier releases sign with the CA that lasts longest. Clients then accept their nodes too.
+    nodes, longer = x509.Name([_NODES_UNIT, *root]), timedelta(days, seconds=1)
+    return [sign(root, timedelta(days), 1), sign(nodes, longer, 0)], key
 
 
 def issue(
@@ -192,8 +209,7 @@ def issue(
     """
     if not NAME.fullmatch(name) or name == AUTHORITY:
         raise ConfigError(f"'{name}' cannot name a certificate: {NAME_RULE}, and not '{AUTHORITY}'")
-    certificate, key = _sign(folder, name, kind, hosts, days)
-    return _write(folder, name, certificate, key)
+    return _write(folder, name, *_sign(folder, name, kind, hosts, days))
 
 
 def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
@@ -211,8 +227,7 @@ def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
     kind = "node" if hosts else "client"
     if _SERVER_ONLY in (one.value for one in old.extensions) and name not in hosts:
         kind = "server"
-    certificate, key = _sign(folder, name, kind, hosts, days)
-    new = _write(folder, f"{name}.new", certificate, key)
+    new = _write(folder, f"{name}.new", *_sign(folder, name, kind, hosts, days))
     # A reader between the two renames sees a mismatched key, and retries.
     try:
         for path, target in zip(reversed(new), (key_file, file), strict=True):
@@ -228,8 +243,10 @@ def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
 
 def _sign(
     folder: Path, name: str, kind: str, hosts: Iterable[str], days: int
-) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    issuer, issuer_key = _load_authority(folder)
+) -> tuple[list[x509.Certificate], ec.EllipticCurvePrivateKey]:
+    (root, *for_nodes), issuer_key = _load_authority(folder)
+    chain = for_nodes if kind == "node" else []
+    issuer = chain[0] if chain else root
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(CLIENT_URI + name)]
@@ -241,7 +258,7 @@ def _sign(
         both = (one for host in hosts for one in (_host(host), x509.DNSName(host.strip("[]"))))
         purposes, names = [*_SERVER_ONLY], [*dict.fromkeys(both)]
     certificate = (
-        _builder(_subject(name), issuer.subject, key.public_key(), days)
+        _builder(_subject(name), issuer.subject, key.public_key(), timedelta(days))
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs=True, certifies=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
@@ -252,7 +269,7 @@ def _sign(
         )
         .sign(issuer_key, hashes.SHA256())
     )
-    return certificate, key
+    return [certificate, *chain], key
 
 
 def days_left(cert: bytes) -> int:
@@ -260,7 +277,8 @@ def days_left(cert: bytes) -> int:
     return (parse(cert)[0].not_valid_after_utc - current_time()).days
 
 
-def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+def _load_authority(folder: Path) -> tuple[list[x509.Certificate], ec.EllipticCurvePrivateKey]:
+    """The CA that signs, followed by its nodes' CA if it has a valid one."""
     try:
         bundle = _load_bundle(folder)
         key = serialization.load_pem_private_key(
@@ -278,9 +296,12 @@ def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePri
             f"the authority in {folder} was not created by coord; use its own tool to issue"
         )
     matching = [ca for ca in bundle if ca.public_key() == key.public_key()]
-    if not matching:
+    roots = [ca for ca in matching if _NODES_UNIT not in ca.subject]
+    if not roots:
         raise ConfigError(f"ca.key in {folder} belongs to no certificate in ca.crt; restore either")
-    return max(matching, key=lambda ca: ca.not_valid_after_utc), key
+    now = current_time()
+    for_nodes = [ca for ca in matching if ca not in roots and ca.not_valid_after_utc > now]
+    return [max(roots, key=lambda ca: ca.not_valid_after_utc), *for_nodes], key
 
 
 def _load_bundle(folder: Path) -> list[x509.Certificate]:
@@ -312,7 +333,7 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: int
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, lifetime: timedelta
 ) -> x509.CertificateBuilder:
     now = current_time()
     return (
@@ -322,17 +343,17 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - BACKDATE)
-        .not_valid_after(now + timedelta(days=days))
+        .not_valid_after(now + lifetime)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
 def _write(
-    folder: Path, name: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
+    folder: Path, name: str, chain: list[x509.Certificate], key: ec.EllipticCurvePrivateKey
 ) -> tuple[Path, Path]:
     paths = folder / f"{name}.crt", folder / f"{name}.key"
     secret = _key_pem(key)
-    public = certificate.public_bytes(serialization.Encoding.PEM)
+    public = b"".join(one.public_bytes(serialization.Encoding.PEM) for one in chain)
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         # Write the key first, so that a certificate never exists without it. Create it with its

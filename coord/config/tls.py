@@ -13,6 +13,7 @@ from coord.net.addresses import split_address
 from coord.system import SystemClock
 from coord.tls import openssl, pem
 from coord.tls.names import identifies_node, wildcard_for
+from coord.tls.nodes_ca import trusted_for_nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +40,8 @@ class TlsIdentity:
         The client context verifies the peer's name (`server_hostname`). The server's code has to
         check the name in the client's certificate itself.
         """
-        server, client = self._context(self.ca, server=True), self._context(self.ca, server=False)
+        server = self._context(self.ca, server=True)
+        client = self._context(trusted_for_nodes(self.ca), server=False)
         server.minimum_version = client.minimum_version = ssl.TLSVersion.TLSv1_3
         return server, client
 

@@ -110,8 +110,9 @@ def _node_unit(directory: Path, config: Config, node: NodeConfig, guard: keys.Ke
 
 
 def _deny_ports(unit: Unit, ports: list[int]) -> Unit:
-    """A database's key passes for that of its host's node. systemd applies these rules to a running
-    unit, but only if it finds libbpf. They name no protocol, because `tcp` leaves out MPTCP."""
+    """For clients that take a database's certificate for a node's (see `coord.tls.nodes_ca`).
+    systemd needs libbpf for these rules, and version 257 loses them at a daemon-reload. They name
+    no protocol, because `tcp` leaves out MPTCP."""
     rules = (f"SocketBindDeny={port}" for port in ports)
     unit = _add_drop_in(unit, "coord-node-ports", "The ports of this host's node.", *rules)
     return replace(unit, packages=(*unit.packages, "libbpf1")) if ports and unit.data else unit

@@ -1,16 +1,12 @@
-"""When certificates expire, and from when on that deserves a warning.
+"""When certificates expire, and from when on that deserves a warning."""
 
-The ssl module tells the dates of CAs only, and `cryptography` would add 15 MB to every member and
-agent. So three fields are read here, from certificates that OpenSSL has already parsed.
-"""
-
-from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from coord.tls import pem
+from coord.tls.der import read_fields, values
 
 WARNING_DAYS: Final = 21
 """The alerts CoordCertificateExpiresSoon and CoordClientCertificateExpiresSoon use the same."""
@@ -58,23 +54,8 @@ def _read(file: str | Path | None) -> list[_Fields]:
 
 
 def _fields(der: bytes) -> _Fields:
-    """See TBSCertificate in RFC 5280, section 4.1."""
-    (certificate,) = _values(der)
-    signed = next(_values(certificate))
-    has_version = signed[0] == 0xA0
-    _serial, _algorithm, issuer, validity, subject, *_ = list(_values(signed))[has_version:]
-    _start, end = (time.decode() for time in _values(validity))
+    issuer, validity, subject, _ = read_fields(der)
+    _start, end = (time.decode() for time in values(validity))
     if len(end) == len("YYMMDDHHMMSSZ"):
         end = ("20" if end < "50" else "19") + end
     return _Fields(int(datetime.strptime(end, "%Y%m%d%H%M%S%z").timestamp()), subject, issuer)
-
-
-def _values(der: bytes) -> Iterator[bytes]:
-    """The contents of consecutive DER values."""
-    while der:
-        start, length = 2, der[1]
-        if length & 0x80:
-            start += length & 0x7F
-            length = int.from_bytes(der[2:start], "big")
-        yield der[start : start + length]
-        der = der[start + length :]

@@ -48,6 +48,8 @@ func (c *Client) call(ctx context.Context, endpoint string, f func(context.Conte
 	}
 	if err = fromStatus(f(ctx, conn)); err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
+	} else if err != nil {
+		err = conn.credentials.explain(err)
 	}
 	if errors.Is(err, errForeign) {
 		select {

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,8 +69,8 @@ func (c *Client) loadCredentials() error {
 		return errors.New("a token is one word of ASCII, as printed by `coordctl token`")
 	}
 	if ca != "" {
-		config := &tls.Config{RootCAs: x509.NewCertPool()}
-		if !config.RootCAs.AppendCertsFromPEM([]byte(ca)) {
+		config := &tls.Config{RootCAs: trustedForNodes([]byte(ca))}
+		if config.RootCAs.Equal(x509.NewCertPool()) {
 			return fmt.Errorf("%s has no certificate in PEM", c.config.CAFile)
 		}
 		if cert != "" {
@@ -81,6 +84,54 @@ func (c *Client) loadCredentials() error {
 	}
 	c.credentials.Store(next)
 	return nil
+}
+
+// trustedForNodes omits each CA that has the key of a nodes' CA. That root also issues the
+// certificates of databases, which name the same hosts as those of the nodes.
+func trustedForNodes(file []byte) *x509.CertPool {
+	pool, keys, others := x509.NewCertPool(), map[string]bool{}, []*x509.Certificate{}
+	for block, rest := pem.Decode(file); block != nil; block, rest = pem.Decode(rest) {
+		ca, err := x509.ParseCertificate(block.Bytes)
+		if err != nil || block.Type != "CERTIFICATE" {
+			continue
+		}
+		if slices.Contains(ca.Subject.OrganizationalUnit, "coord:nodes") && time.Now().Before(ca.NotAfter) {
+			keys[string(ca.RawSubjectPublicKeyInfo)] = true
+			pool.AddCert(ca)
+		} else {
+			others = append(others, ca)
+		}
+	}
+	for _, ca := range others {
+		if !keys[string(ca.RawSubjectPublicKeyInfo)] {
+			pool.AddCert(ca)
+		}
+	}
+	return pool
+}
+
+// closedAtOnce matches gRPC's texts for a connection that ended before the node's first frame. A
+// node tells no more than that to a client that lacks TLS or a certificate.
+var closedAtOnce = regexp.MustCompile(`remote error: tls:|(server preface|failed to write|desc = write tcp).*(EOF|reset by peer|broken pipe|frame too large)`)
+
+// explain adds the likely cause and its remedy to an error that points to the TLS settings.
+func (c *credentials) explain(err error) error {
+	var cause string
+	switch text := err.Error(); {
+	case strings.Contains(text, "does not look like a TLS handshake"):
+		cause = "the node does not use TLS: unset CAFile or COORD_CA"
+	case strings.Contains(text, "signed by unknown authority"):
+		cause = "the certificate there is not that of a node of this CA: check the endpoint, and CAFile or COORD_CA"
+	case !closedAtOnce.MatchString(text):
+		return err
+	case c.files[0] == "":
+		cause = "the node closed the connection, and this client has no TLS: if the nodes use it, set CAFile, CertFile and KeyFile, or COORD_CA, COORD_CERT and COORD_KEY"
+	case c.files[1] == "":
+		cause = "the node closed the connection, and this client has no TLS certificate: if the nodes require one, set CertFile and KeyFile, or COORD_CERT and COORD_KEY"
+	default:
+		cause = "the node closed the connection: if that persists, check that this client's TLS certificate is from the cluster's CA and has not expired"
+	}
+	return fmt.Errorf("%s (%w)", cause, err)
 }
 
 // renewCredentials does all later reading, so that a hung disk blocks nothing else.

@@ -53,6 +53,7 @@ def test_client_certificate_from_another_ca_is_rejected(coordctl, secured_node) 
     result = coordctl("-e", secured_node.endpoint, *options.split(), "status")
     assert result.exit_code == 4
     assert "not signed by the cluster's CA" in result.stderr
+    assert "next:  check --ca" in result.stderr
 
 
 def test_error_identifies_a_node_without_tls(coordctl, node) -> None:
@@ -138,7 +139,7 @@ def test_a_rotation_cannot_skip_a_step(coordctl) -> None:
     assert coordctl("certs", "renew").exit_code == 2
     assert coordctl("certs", "renew", "--all").exit_code == 0
     assert coordctl("certs", "retire").exit_code == 0
-    assert (CERTS / "ca.crt").read_text().count("BEGIN") == 1
+    assert (CERTS / "ca.crt").read_text().count("BEGIN") == 2  # The root and its nodes' CA.
     assert [key.read_bytes() for key in CERTS.glob("previous/*.key")] == [first]
 
 

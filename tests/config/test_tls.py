@@ -141,7 +141,7 @@ def test_the_validity_period_is_checked(folder: Path) -> None:
         "`cert` expired on"
     ]
     early = datetime.now(UTC) - timedelta(days=1)
-    assert len(find_problems(ca, cert, key, names=["n1"], now=early)) == 2
+    assert len(find_problems(ca, cert, key, names=["n1"], now=early)) == 3
 
 
 def test_nothing_is_overwritten(folder: Path) -> None:

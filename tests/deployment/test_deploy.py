@@ -203,7 +203,7 @@ def test_an_upgrade_waits_for_a_majority_continues_and_moves_no_primary(site, ne
 
 def test_an_upgrade_replaces_node_certificates_that_have_expired(site, newer_coordctl):
     before, certs = site.primary(), site.directory / "certs"
-    authority = pki.load_authority(certs)
+    authority = pki.load_authority(certs, for_nodes=True)
     for host, address in zip(NODES, ADDRESSES, strict=True):
         expiring = pki.leaf(authority, host, (host, address), days=(-1, 4 / 86400))
         site.hosts.path(host, f"/etc/coord/certs/{host}.crt").write_bytes(expiring.pem)

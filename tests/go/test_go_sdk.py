@@ -8,11 +8,14 @@ import sys
 from asyncio.subprocess import PIPE, STDOUT
 from contextlib import AsyncExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
+import grpc
 import pytest
 
 import coord
 from coord.api.v1 import admin_pb2
+from coord.config import certs
 from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout
 from coord.wire.states import decode_state
@@ -270,3 +273,21 @@ async def test_a_member_joins_and_leaves_on_other_routes(tmp_path, stack, start,
     assert await until_printed(member, "working under")
     member.terminate()
     assert await member.wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_ca", "message"),
+    [
+        ("node", False, "this client has no TLS:"),
+        ("node", True, "this client has no TLS certificate"),
+        ("server", True, "not that of a node"),
+    ],
+)
+async def test_a_failed_handshake_is_explained(tmp_path, stack, start, kind, has_ca, message):
+    ca, server = certs.create_authority(tmp_path), grpc.aio.server()
+    cert, key = map(Path.read_bytes, certs.issue(tmp_path, "n1", kind=kind, hosts=["127.0.0.1"]))
+    own = grpc.ssl_server_credentials([(key, cert + ca.read_bytes())], ca.read_bytes(), True)
+    nodes = SimpleNamespace(endpoints=[f"127.0.0.1:{server.add_secure_port('127.0.0.1:0', own)}"])
+    await server.start()
+    stack.push_async_callback(server.stop, None)
+    await until_printed(await start(nodes, "lock", "a", COORD_CA=str(ca) * has_ca), message)

@@ -38,9 +38,9 @@ def authority(name, issuer=None, **options):
     return _issue(name, issuer, [(x509.BasicConstraints(True, None), True)], **options)
 
 
-def load_authority(folder):
+def load_authority(folder, *, for_nodes=False):
     return Issued(
-        x509.load_pem_x509_certificate((folder / "ca.crt").read_bytes()),
+        x509.load_pem_x509_certificates((folder / "ca.crt").read_bytes())[for_nodes],
         serialization.load_pem_private_key((folder / "ca.key").read_bytes(), None),
     )
 

@@ -11,6 +11,7 @@ from coord.client.transport.tls_files import TlsFiles
 from coord.system import SystemClock
 from coord.tls import pem
 from coord.tls.names import CLIENT_URI
+from coord.tls.nodes_ca import is_nodes_ca
 from coord.wire.certificates import NAMED_MAX, client_warnings, describe_client
 from coord.wire.conditions import assess_cluster
 from coord.wire.warnings import add_warnings
@@ -44,8 +45,10 @@ def add_own_certificates(response: admin_pb2.GetStatusResponse, files: TlsFiles 
 def _read_expiry(ca: bytes, cert: bytes, fields: dict[str, Any]) -> tuple[str, dict[str, int]]:
     """As `client_expiry`. That needs `cryptography`, which is slow to load. Verified `fields` are
     enough for a valid certificate straight from the only CA."""
-    with suppress(KeyError, ValueError):
-        [authority], [own] = pem.certificates(ca), pem.certificates(cert)
+    with suppress(LookupError, ValueError):
+        [authority], [own] = (
+            [one for one in pem.certificates(file) if not is_nodes_ca(one)] for file in (ca, cert)
+        )
         alternatives = fields.get("subjectAltName", ())
         uris = [name for kind, name in alternatives if kind == "URI"]
         names = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]

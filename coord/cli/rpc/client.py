@@ -126,11 +126,13 @@ class PendingRequest:
         where = "; ".join(f"{', '.join(sorted(e))}: {reason}" for reason, e in by_reason.items())
         if note := proxy_note():
             where += f"; {note}"
-        return Unavailable(
-            f"no node is reachable ({where})",
-            next="specify a running node (-e HOST:PORT), or start one: "
-            "`coordd dev` for a test cluster, or `coordd --config cluster.toml --node NAME`",
+        hint = (
+            "specify a running node (-e HOST:PORT), or start one: "
+            "`coordd dev` for a test cluster, or `coordd --config cluster.toml --node NAME`"
         )
+        if "TLS" in where and "through ssh" not in where:
+            hint = "check --ca, --cert and --key, or COORD_CA, COORD_CERT and COORD_KEY"
+        return Unavailable(f"no node is reachable ({where})", next=hint)
 
     def outcome_unknown(self, reason: str) -> OutcomeUnknown:
         return OutcomeUnknown(

@@ -57,7 +57,8 @@ SDK_WORDING = {
     ),
     ConnectFailure.CLOSED: (
         "the node closed the connection: if the nodes use TLS, pass tls=coord.Tls(ca=..., "
-        "cert=..., key=...) or --ca, --cert and --key, or set these in agent.toml, with a "
+        "cert=..., key=...) or --ca, --cert and --key, or set these in agent.toml, or set "
+        "COORD_CA, COORD_CERT and COORD_KEY for coord.from_environment(), with a "
         "certificate that is signed by their CA and has not expired"
     ),
 }

@@ -181,7 +181,7 @@ class ChannelPool:
     def blocking_caller(self, first: str | None) -> BlockingCaller:
         """For any thread, once the credentials are loaded. Its endpoints begin with `first`."""
         files = self._credentials.files
-        tls = (files.ca, files.key, files.cert) if files else None
+        tls = (files.nodes_ca, files.key, files.cert) if files else None
         return BlockingCaller(self.endpoints.starting_at(first), tls, self.metadata())
 
     def verdict(self) -> Conflict | None:

@@ -12,6 +12,7 @@ import grpc
 from coord.errors import InvalidArgument
 from coord.system import SystemClock
 from coord.tls import openssl, pem
+from coord.tls.nodes_ca import trusted_for_nodes
 
 _EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
@@ -24,6 +25,8 @@ class TlsFiles:
     ca: bytes
     cert: bytes | None
     key: bytes | None = field(repr=False)
+    nodes_ca: bytes
+    """The part of `ca` with which a node is verified."""
     format_problem: str = ""
     verified: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
     """The certificate's fields, once `find_problem` has verified it with `ca`."""
@@ -46,15 +49,17 @@ class TlsFiles:
                 return data
 
         key = key or cert
+        authorities = extract(ca, lambda data: pem.authorities(data, now_s))
         return cls(
-            extract(ca, lambda data: pem.authorities(data, now_s)),
+            authorities,
             extract(cert, lambda data: pem.chain(data, now_s)) if cert else None,
             extract(key, pem.private_key) if key else None,
+            trusted_for_nodes(authorities),
             "; ".join(problems),
         )
 
     def credentials(self) -> grpc.ChannelCredentials:
-        return grpc.ssl_channel_credentials(self.ca, self.key, self.cert)
+        return grpc.ssl_channel_credentials(self.nodes_ca, self.key, self.cert)
 
     def why_unusable(self) -> str:
         """Finds half-written files and a certificate without its key, which gRPC accepts only to
