@@ -64,7 +64,8 @@ async def renew_certificates(testbed: Testbed) -> None:
     await run_deploy(testbed)
     for guest in testbed.guests:
         connect = f"openssl s_client -connect {guest.address}:7201 2>&1 || true"
-        compare = f"({connect}) | openssl x509 | cmp - certs/{guest.name}.crt"
+        own = f"openssl x509 -in certs/{guest.name}.crt"
+        compare = f'test "$( ({connect}) | openssl x509)" = "$({own})"'
         await eventually(partial(workstation.run, compare))
         issued = (workstation.cluster / f"certs/{PROGRAM}@{guest.name}.crt").read_text()
         installed = await guest.run(f"sudo cat /etc/coord-{PROGRAM}/member.crt")
