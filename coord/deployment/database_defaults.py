@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from coord.agent.databases.mysql.config.options import canonical
+from coord.deployment.agent_file import EXTENDS
+from coord.deployment.layout import AGENT_FILE, ServicePaths
 from coord.deployment.model import Host, Unit
 
 _STORED_PROGRAMS: Final = {
@@ -34,18 +36,24 @@ UNIT_SETTINGS: Final = {
 
 
 def missing_options(hosts: Iterable[Host]) -> Iterator[str]:
-    """One warning for each service and option."""
+    """One warning for each service and option, and for each host that ignores the shared file."""
     lacking: dict[tuple[str, str, str], list[str]] = {}
     for host in hosts:
         for unit in host.units:
             if unit.kind == "agent" and unit.database:
+                paths = ServicePaths(unit.instance)
+                if any(file.path == f"{paths.etc}/{AGENT_FILE}" for file in unit.files):
+                    yield (
+                        f"{paths.source}/{AGENT_FILE} has no effect on {host.name}; begin that "
+                        f"host's {AGENT_FILE} with {EXTENDS}"
+                    )
                 for option in _unset(unit):
                     key = (unit.instance, option, OPTIONS[unit.database][option])
                     lacking.setdefault(key, []).append(host.name)
     for (service, option, effect), names in lacking.items():
         yield (
             f'{service} lacks an option of new databases, so {effect}; add "{option}" to `options` '
-            f"in the agent.toml of {', '.join(names)}, as the manual says under "
+            f"for {', '.join(names)}, as the manual says under "
             f"'Update an older directory'"
         )
 

@@ -5,18 +5,18 @@ while those are one step behind. A new service takes all steps at once.
 """
 
 import re
-import tomllib
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from coord.config import certs
 from coord.config.cert_checks import host_names
 from coord.config.chains import parse
-from coord.config.load import parse_tables, read_text
+from coord.config.load import read_text
+from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import Edits
 from coord.deployment.inventory import Service
-from coord.deployment.layout import AGENT_FILE, CERTS, DATABASES, HOSTS, ROUTER_FILE, ServicePaths
+from coord.deployment.layout import CERTS, DATABASES, ROUTER_FILE, ServicePaths
 from coord.deployment.model import Unit
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
@@ -38,8 +38,10 @@ class DatabaseTls:
         self._certs = directory / CERTS
         self._paths = ServicePaths(service.name)
         self._folder = directory / self._paths.source
-        self._files = {host: self._folder / HOSTS / host / AGENT_FILE for host in service.hosts}
-        self._agents = [_read(path) for path in self._files.values()]
+        sources = {host: AgentFile(self._folder, host) for host in service.hosts}
+        self._files = {host: source.own for host, source in sources.items()}
+        self._agents = [source.values for source in sources.values()]
+        self._edited = {source.shared or source.own for source in sources.values()}
         self.kind = next(
             (kind for kind in DATABASES if all(kind in one for one in self._agents)), ""
         )
@@ -119,9 +121,9 @@ class DatabaseTls:
 
     def _change(self, edits: Edits, *options: str, **keys: object) -> None:
         """None removes a key."""
-        for path in self._files.values():
+        for path in self._edited:
             with edits.document(path) as file:
-                table = file[self.kind]
+                table = file.setdefault(self.kind, {})
                 table.setdefault("options", []).extend(options)
                 table["options"].multiline(True)
                 for key, value in keys.items():
@@ -167,8 +169,3 @@ def has_own_rules(hba: str) -> bool:
     ]
     is_open = not rules or "host all all all scram-sha-256" in rules
     return not (is_open and all(map(_FIRST_RULE.fullmatch, rules)))
-
-
-def _read(path: Path) -> dict[str, Any]:
-    parse_tables(text := read_text(path), path)  # Its errors name the line.
-    return tomllib.loads(text)

@@ -170,6 +170,8 @@ def _write_folder(
     edits.create(folder / DROP_INS["agent"] / "service.conf", texts.agent_drop_in(service))
     if service.routers:
         edits.create(folder / DROP_INS["router"] / "service.conf", texts.router_drop_in(service))
+    if service.database:
+        edits.create(folder / AGENT_FILE, texts.shared_agent_file(service, addresses))
     for host in addresses:
         own = folder / HOSTS / host
         agent = texts.agent_file(service, host, addresses, endpoints, config.cluster.id)

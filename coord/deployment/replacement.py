@@ -6,6 +6,7 @@ from coord.config import certs
 from coord.config import load as load_config
 from coord.config.load import read_text
 from coord.deployment import inventory
+from coord.deployment.agent_file import AgentFile
 from coord.deployment.database_tls import DatabaseTls
 from coord.deployment.directory import node_hosts
 from coord.deployment.edits import Edits
@@ -36,7 +37,9 @@ def move_host(edits: Edits, deployment: Deployment, old: Host, new: NewHost) -> 
         pattern = re.compile(rf"(?<![\w.:-]){re.escape(address)}{ending}")
         names = (AGENT_FILE, *ROUTER_KEYS.values())
         files = (path for name in names for path in directory.glob(f"services/*/hosts/*/{name}"))
-        for path in (deployment.config_path, *files):
+        agents = ((host, u) for host in deployment.hosts for u in host.units if u.kind == "agent")
+        shared = {AgentFile(directory / "services" / u.group, h.name).shared for h, u in agents}
+        for path in (deployment.config_path, *files, *filter(None, shared)):
             edits.replace(path, pattern.sub(new.address, read_text(path)))
         config = load_config(deployment.config_path)
         if nodes and not config.security.insecure:

@@ -15,7 +15,6 @@ import tomlkit
 
 from coord.agent.config.failsafe import ports_of
 from coord.agent.config.load import AgentConfig
-from coord.agent.config.load import load as load_agent
 from coord.agent.config.member import MemberConfig
 from coord.agent.databases.mysql.config.settings import Mariadb, Mysql
 from coord.agent.databases.passwords import parse_passwords
@@ -26,6 +25,7 @@ from coord.config import Config
 from coord.config.access import Role, covers
 from coord.config.load import read_text
 from coord.deployment import keys
+from coord.deployment.agent_file import AgentFile
 from coord.deployment.inventory import Service
 from coord.deployment.layout import (
     AGENT_FILE,
@@ -73,21 +73,23 @@ class ServiceFolder:
         """Those of the hosts that `units` has read."""
 
     def units(self, host: str) -> list[Unit]:
-        path = self._folder / HOSTS / host / AGENT_FILE
-        agent = load_agent(path, for_other_host=True)
+        source = AgentFile(self._folder, host)
+        path, agent = source.own, source.load()
         member = self._only_member(path, agent)
         self.virtual_ips |= {virtual.address.ip for virtual in member.virtual_ips}
         files = self._plain_files(host)
+        if source.shared:
+            files.pop(f"{self._paths.etc}/{AGENT_FILE}", None)
         if agent.tls and str(agent.tls.cert) == self._paths.credentials["cert"]:
             files |= self._credentials(host)
             server = self._paths.server["cert"]
-            if member.database and server in read_text(path) and server not in files:
+            if member.database and server in source.text and server not in files:
                 files |= self._server_credentials(host)
         elif self._config.security.ca:
             ca = self._file(self._config.security.ca, self._paths.credentials["ca"])
             files.setdefault(ca.path, ca)
         return [
-            self._agent_unit(path, agent, member, files),
+            self._agent_unit(source, agent, member, files),
             *(self._router_unit(path.with_name(file), files) for file in self._service.routers),
         ]
 
@@ -103,10 +105,10 @@ class ServiceFolder:
         return member
 
     def _agent_unit(
-        self, path: Path, agent: AgentConfig, member: MemberConfig, files: dict[str, File]
+        self, source: AgentFile, agent: AgentConfig, member: MemberConfig, files: dict[str, File]
     ) -> Unit:
         name = self._service.name
-        self._check_references(path, files)
+        self._check_references(source.text, files)
         packages, shipped = [*self._service.packages], []
         if member.virtual_ips or moves_address(member.hooks.on_promote):
             packages += ["iproute2", "iputils-arping"]
@@ -126,10 +128,10 @@ class ServiceFolder:
         comes_with_coord = sdk and (program == "python3" or program.startswith("/opt/coord/"))
         is_compiled = program in files and keys.is_compiled(files[program].content)
         programs = [] if database or comes_with_coord else [program]
-        if database == "mysql" and not re.search(r"(?m)^\s*programs\s*=", read_text(path)):
+        if database == "mysql" and "programs" not in source.values[database]:
             programs = ["mysqld", "mysqladmin"]
         ports = [port for *_, port in ports_of(member)] + [one.port for one in agent.routers]
-        main, version = self._file(path, f"/etc/coord/agents/{name}.toml"), self._service.version
+        (main, *parts), version = self._agent_files(source), self._service.version
         if database == "postgres" and version not in ("", UNPINNED):
             packages = [f"{one}-{version}" if one == "postgresql" else one for one in packages]
             main = _with_programs(main, version)
@@ -138,7 +140,8 @@ class ServiceFolder:
             name,
             (
                 main,
-                *(files.values() if database else self._program_files(path, member, files)),
+                *parts,
+                *(files.values() if database else self._program_files(source, member, files)),
                 *self._drop_ins("agent", name, shipped),
             ),
             group=name,
@@ -157,12 +160,23 @@ class ServiceFolder:
             imports_coord=sdk and not is_compiled,
         )
 
+    def _agent_files(self, source: AgentFile) -> list[File]:
+        """The agent's file. If that has two parts, they follow, for a recovery of the directory."""
+        own = self._file(source.own, f"/etc/coord/agents/{self._service.name}.toml")
+        if not source.shared:
+            return [own]
+        return [
+            replace(own, content=source.text.encode(), source=None),
+            replace(own, path=f"{self._paths.etc}/.host.toml"),
+            self._file(source.shared, f"{self._paths.etc}/.shared.toml", shared=True),
+        ]
+
     def _program_files(
-        self, path: Path, member: MemberConfig, files: dict[str, File]
+        self, source: AgentFile, member: MemberConfig, files: dict[str, File]
     ) -> Iterator[File]:
         """The program may have read any file at its start, unless that is named for another use."""
-        settings = (path, *map(path.with_name, self._service.routers))
-        named = [name for file in settings for name in self._references(file)]
+        routers = (read_text(source.own.with_name(file)) for file in self._service.routers)
+        named = [name for text in (source.text, *routers) for name in self._references(text)]
         others = {*named, *self._paths.credentials.values()}
         for file in files.values():
             is_argument = any(file.path in word for word in member.program.command)
@@ -175,7 +189,7 @@ class ServiceFolder:
         name = self._service.name
         self._read(path)
         variables, content = read_environment(path), for_systemd(read_text(path))
-        self._check_references(path, files)
+        self._check_references(read_text(path), files)
         instance = self._paths.router_instance(path.name)
         line, where = variables.get("OPTIONS", ("", str(path)))
         port, options = _read_router_options(line, where)
@@ -265,13 +279,13 @@ class ServiceFolder:
         for name, content in contents.items():
             yield File(f"{target}/{name}", content, 0o644, "root", "restart", paths[name])
 
-    def _references(self, path: Path) -> list[str]:
-        text = re.sub(r"(?m)(^|\s)#.*", "", read_text(path))
+    def _references(self, text: str) -> list[str]:
+        text = re.sub(r"(?m)(^|\s)#.*", "", text)
         return re.findall(rf"{re.escape(self._paths.etc)}/[\w.@+/-]+", text)
 
-    def _check_references(self, path: Path, files: dict[str, File]) -> None:
+    def _check_references(self, text: str, files: dict[str, File]) -> None:
         """Files with secrets are not in git, so a fresh clone lacks them."""
-        for named in self._references(path):
+        for named in self._references(text):
             if not any(Path(file).is_relative_to(named) for file in files):
                 source = self._folder / Path(named).relative_to(self._paths.etc)
                 raise ConfigError(f"{self._service.name} needs {named}, but there is no {source}")

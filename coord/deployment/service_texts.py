@@ -8,6 +8,7 @@ from base64 import b64encode
 from dataclasses import dataclass
 from typing import Final
 
+from coord.deployment.agent_file import EXTENDS
 from coord.deployment.database_defaults import OPTIONS
 from coord.deployment.edits import toml
 from coord.deployment.layout import (
@@ -108,6 +109,7 @@ def agent_file(
     lines = [
         f"# On {host}, this is /etc/coord/agents/{service.name}.toml. The other files of",
         f"# {paths.source}/ are in {paths.etc}/ there.",
+        *([f"{EXTENDS}  # The settings of all hosts.", ""] if service.database else []),
         "[member]",
         f"group = {toml(service.name)}",
         f"id = {toml(host)}",
@@ -121,7 +123,7 @@ def agent_file(
         "[agent]",
         f'state = "/var/lib/coord-agent/{service.name}"',
         "",
-        *(_database_table(service, addresses) if service.database else _program(service, address)),
+        *(_database_table(service) if service.database else _program(service, address)),
     ]
     if service.virtual_ip:
         lines += ["", "[virtual_ip]", f"address = {toml(service.virtual_ip)}"]
@@ -151,11 +153,20 @@ def _program(service: NewService, address: str) -> list[str]:
     return lines
 
 
-def _database_table(service: NewService, addresses: dict[str, str]) -> list[str]:
+def _database_table(service: NewService) -> list[str]:
+    return [
+        f"[{service.database}]",
+        f'data = "{service.paths.home}/data"',
+        "options = []  # Further ones, for this host only.",
+    ]
+
+
+def shared_agent_file(service: NewService, addresses: dict[str, str]) -> str:
+    """For a database."""
     paths = service.paths
     lines = [
+        "# The settings of all hosts. A key in hosts/HOST/agent.toml overrides the one here.",
         f"[{service.database}]",
-        f'data = "{paths.home}/data"',
         f'account = "{paths.user}"',
         f'password_file = "{paths.etc}/password"',
         f'first_sql = "{paths.etc}/first.sql"',
@@ -171,7 +182,7 @@ def _database_table(service: NewService, addresses: dict[str, str]) -> list[str]
     lines.append(f"options = {toml(options)}")
     if service.database == "mariadb" and service.routers:
         lines.append(f"routers = {toml([*addresses.values()])}  # They pass on callers' addresses.")
-    return lines
+    return _text(lines)
 
 
 def agent_drop_in(service: NewService) -> str:

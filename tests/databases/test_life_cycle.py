@@ -420,7 +420,7 @@ def test_the_recovery_guide_rolls_the_group_back(site):
     for host in site.servers:
         own = folder / "hosts" / host
         (own / "pgbackrest.conf").write_text(localize(host, guide(page, "ini")[0]))
-        edit(own / "agent.toml", "\noptions = [", "\n" + options.removesuffix("]\n"))
+    edit(folder / "agent.toml", "\noptions = [", "\n" + options.removesuffix("]\n"))
     site.shell(deploy)
     on(site.run("role orders").strip(), back_up)
     site.assert_replicates()

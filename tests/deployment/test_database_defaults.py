@@ -26,9 +26,9 @@ def test_only_a_host_without_the_option_is_named(tmp_path, kind, option):
     coordctl(tmp_path, "init shop 10.0.0.1 10.0.0.2 10.0.0.3")
     coordctl(shop := tmp_path / "shop", f"service add db --database {kind} --router 6432")
     assert warnings(shop) == []
-    edit(shop / "services/db/hosts/n2/agent.toml", f'"{option}",', "")
+    edit(shop / "services/db/agent.toml", f'"{option}",', "")
     (warning,) = warnings(shop)
-    assert f'add "{option}" to `options` in the agent.toml of n2, as' in warning
+    assert f'add "{option}" to `options` for n1, n2' in warning
 
 
 @pytest.mark.parametrize(

@@ -223,7 +223,7 @@ def test_a_router_gets_the_services_protocol_and_pools_only_by_choice(shop, argu
     output = coordctl(shop, f"service add x --port 9000 --router 9001 {arguments}")
     router = load(shop).hosts[0].units[-1]
     assert f"--protocol {options}\n" in router.files[0].content.decode()
-    agent = (shop / "services/x/hosts/n1/agent.toml").read_text()
+    agent = "".join(file.read_text() for file in shop.glob("services/x/agent.toml"))
     assert ('routers = ["10.0.0.1", "10.0.0.2"]' in agent) == ("mariadb" in arguments)
     pooled = "--pool" in arguments
     assert ("loses its session's state" in output) == pooled
@@ -351,8 +351,8 @@ def test_a_key_is_not_shipped_in_another_form(shop, how):
         (AGENT, "[member]", "[member", "is not TOML"),
         (AGENT, 'id = "n1"', 'id = "n2"', "both have the id 'n2'"),
         (AGENT, 'group = "web"', 'group = "db"', "name of the service"),
-        ("services/db/hosts/n1/agent.toml", '"on"', '"yes"', "is not one of"),
-        ("services/db/hosts/n1/agent.toml", "first.sql", "a.sql", "no .*services/db/a.sql"),
+        ("services/db/agent.toml", '"on"', '"yes"', "is not one of"),
+        ("services/db/agent.toml", "first.sql", "a.sql", "no .*services/db/a.sql"),
         ("services/db/hosts/n1/router.env", "*:6432", "6432", "has no host"),
         ("services/db/hosts/n1/read-router.env", "ROUTER_GROUP=db", "", "needs the line ROUTER_"),
         ("services/db/hosts/n1/router.env", "6432", "5432", "both use port 5432"),

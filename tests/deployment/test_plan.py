@@ -77,7 +77,7 @@ def actions(shop, facts):
         ("cluster.toml", 'role = "admin"', 'role = "admin" # x', {NODE: Action.RELOAD}),
         ("cluster.toml", "[storage]", "[storage]\nsnapshot_every = 7000", {NODE: Action.RESTART}),
         ("cluster.toml", "10.0.0.2:7001", "10.0.0.2:7002", {NODE: Action.RESTART}),
-        ("services/db/hosts/n1/agent.toml", "[agent]", "[agent] ", {AGENT: Action.RECONFIGURE}),
+        ("services/db/agent.toml", "=256", "=512", {AGENT: Action.RECONFIGURE}),
         ("services/db/hosts/n1/router.env", ":6432", ":6433", {ROUTER: Action.RESTART}),
         ("services/db/hosts/n1/read-router.env", ":6434", ":6433", {READER: Action.RESTART}),
     ],

@@ -1,5 +1,7 @@
 """The order of a deployment's steps, with a scripted cluster and hosts that only keep a list."""
 
+import json
+from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
 
@@ -54,6 +56,43 @@ class Site:
         hosts = [self.host(name, action) for name in names]
         with click.Context(click.Command("deploy")):
             steps.Rollout(self.cluster, self.console, hosts, self.gate, yes=False).run()
+
+
+class SdkSite(Site):
+    """The programs are the members. The session of one that has ended stays live."""
+
+    def __init__(self):
+        super().__init__()
+        self.exits, self.new = dict.fromkeys("abc", 0), set()
+        self.cluster.switch_over = lambda *_: self.promote("b")
+
+    def promote(self, name):
+        self.calls.append(f"{name} promote")
+        self.members[name].slots.append(self.members[self.group.slots[0].owner].slots.pop())
+        self.group.slots[0].owner = name
+        self.exits[name] += self.breaks_at == "work"
+
+    def host(self, name, action):
+        def call(function, *words, payload=None):
+            if function in ("place", "restore"):
+                (self.new.add if function == "place" else self.new.remove)(name)
+            elif "restart" in words:
+                self.calls.append(f"{name} restart")
+                fault = self.breaks_at if name in self.new else ""
+                self.members[name].opened_at.seconds += fault != "join"
+                self.exits[name] = 3 * (fault == "start")
+
+        def status(*_):
+            return 0, json.dumps({"members": [{"exits": self.exits[name]}]})
+
+        plan = super().host(name, action).plan
+        plan.steps[0].unit = replace(plan.steps[0].unit, sdk=True, idle_standbys=True)
+        return HostChanges(SimpleNamespace(call=call, try_call=status), plan, None, {})
+
+
+@pytest.fixture
+def sdk_site(site):
+    return SdkSite()
 
 
 @pytest.fixture
@@ -125,3 +164,32 @@ def test_an_observer_that_is_down_does_not_prevent_the_restart_of_a_voter(site):
     assert site.gate.why_needed("n1") == ""
     far.observer = False
     assert "no majority" in site.gate.why_needed("n1")
+
+
+def test_programs_with_an_sdk_restart_as_standbys(sdk_site):
+    sdk_site.deploy(Action.RESTART)
+    assert sdk_site.calls == ["b restart", "c restart", "b promote", "a restart"]
+
+
+@pytest.mark.parametrize("fault", ["start", "join", "work"])
+def test_a_broken_program_is_taken_back_although_its_session_is_live(sdk_site, fault):
+    sdk_site.breaks_at = fault
+    with pytest.raises(gate.NotHealthy, match="previous files are back"):
+        sdk_site.deploy(Action.RESTART)
+    assert not sdk_site.new
+    assert "a restart" not in sdk_site.calls
+    assert ("b promote" in sdk_site.calls) == (fault == "work")
+
+
+def test_programs_that_keep_ending_can_be_repaired(sdk_site):
+    sdk_site.exits = dict.fromkeys("abc", 3)
+    sdk_site.deploy(Action.RESTART)
+    assert sdk_site.new == set("abc")
+
+
+def test_a_program_whose_standbys_are_drained_restarts_only_with_consent(sdk_site, monkeypatch):
+    monkeypatch.setattr(click, "confirm", lambda *_, **__: False)
+    sdk_site.members["b"].drained = sdk_site.members["c"].drained = "maintenance"
+    with pytest.raises(click.exceptions.Exit):
+        sdk_site.deploy(Action.RESTART)
+    assert sdk_site.new == set("bc")

@@ -68,6 +68,7 @@ def load(
     *,
     find_service: bool = False,
     for_other_host: bool = False,
+    text: str | None = None,
 ) -> AgentConfig:
     """Reads and validates a file. `command` is the program given after `--`, for a single member.
 
@@ -75,12 +76,12 @@ def load(
     is then that of the file's systemd service, if there is one.
 
     `for_other_host` ignores the errors that depend on this machine. No agent can run with the
-    result.
+    result. `text` takes the place of the file's content.
 
     Raises ConfigError with all errors found.
     """
     path = Path(path)
-    top, notes = parse_tables(read_text(path), path)
+    top, notes = parse_tables(read_text(path) if text is None else text, path)
     directory = path.absolute().parent
     several = top.has_tables("member")
     tables = top.tables("member") if several else [top.table("member")]

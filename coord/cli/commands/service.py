@@ -139,8 +139,8 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
     if new.database in ("mariadb", "mysql"):
         click.echo(
             "Standbys sync each statement, which limits the rate of writes. sync_relay_log = false "
-            f"under [{new.database}] in each agent.toml is much faster, but the last commits are "
-            "then lost if a standby loses power and the primary's disk is lost too."
+            f"under [{new.database}] in {folder}/agent.toml is much faster, but the last commits "
+            "are then lost if a standby loses power and the primary's disk is lost too."
         )
     whom = {"hosts": "between these hosts", "callers": "for callers"}
     if parts := [f"{' and '.join(map(str, ports[key]))} {whom[key]}" for key in whom if ports[key]]:
