@@ -9,8 +9,6 @@ from coord.deployment.ssh import Connection, HostError, last_lines
 from coord.deployment.survey import AGENT, ask, main_file, member_statuses
 from coord.errors import ConfigError
 
-EXITS_MAX = 3
-
 
 def read_wheels(folder: Path) -> dict[str, bytes]:
     """coord's dependencies. Hosts get coord itself from the running installation."""
@@ -170,13 +168,9 @@ class HostChanges:
             raise HostError(f"{error.message}{self.log(unit)}") from None
 
     def has_failed(self, unit: Unit) -> bool:
-        """Whether the unit has ended, and systemd will not start it again, or its program
-        keeps ending."""
+        """Whether the unit has ended, and systemd will not start it again."""
         _, state = self._connection.try_call("run", "systemctl", "is-active", "--", unit.name)
-        return state.strip() in ("failed", "inactive") or self.has_crash_loop(unit)
-
-    def has_crash_loop(self, unit: Unit) -> bool:
-        return self.program_exits(unit) >= EXITS_MAX
+        return state.strip() in ("failed", "inactive")
 
     def program_exits(self, unit: Unit) -> int:
         """How often a program with an SDK has ended since it last ran for a while. The cluster

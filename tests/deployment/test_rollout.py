@@ -80,7 +80,7 @@ class SdkSite(Site):
                 self.calls.append(f"{name} restart")
                 fault = self.breaks_at if name in self.new else ""
                 self.members[name].opened_at.seconds += fault != "join"
-                self.exits[name] = 3 * (fault == "start")
+                self.exits[name] = int(fault == "start")
 
         def status(*_):
             return 0, json.dumps({"members": [{"exits": self.exits[name]}]})

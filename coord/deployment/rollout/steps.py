@@ -23,6 +23,8 @@ CHECKS_S = 5.0
 TLS_RELOAD_S = 11.0
 """Until agents and routers have noticed a new certificate file."""
 SUCCESSOR_S = 30.0
+EXITS_MAX = 3
+"""A program with an SDK that has ended this often in a row is broken."""
 PEM = b"-----BEGIN "
 
 
@@ -55,6 +57,7 @@ class Rollout:
         idle = [host for host in self._hosts if not any(step.running for step in host.plan.steps)]
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._prepare, idle))
+        self._exempt_broken_programs()
         self._trust_new_authorities()
         if not self._gate.status:
             self._renew_node_certificates()
@@ -84,8 +87,12 @@ class Rollout:
     def _protect_what_works(self) -> None:
         """The cluster may not have answered at the start, for example for expired certificates."""
         self._gate.begin(name for task in self._tasks for name in task.step.members)
+        self._exempt_broken_programs()
+
+    def _exempt_broken_programs(self) -> None:
+        """They are live now and then, but must not hold up their own repair."""
         for host, step in self._needed("agent"):
-            if step.running and host.has_crash_loop(step.unit):  # It is live only now and then.
+            if step.running and host.program_exits(step.unit) >= EXITS_MAX:
                 self._gate.members.difference_update(step.members)
 
     def _prepare(self, host: HostChanges) -> None:
@@ -122,12 +129,22 @@ class Rollout:
         self._watch(tasks, **options)
 
     def _watch(
-        self, tasks: list[Task], also: Callable[[], Iterable[str]] = tuple, **options: Any
+        self,
+        tasks: list[Task],
+        also: Callable[[], Iterable[str]] = tuple,
+        exits_max: int = EXITS_MAX,
+        **options: Any,
     ) -> None:
         """Passes the gate, or raises NotHealthy with the log of the unit that does not work."""
 
+        exits: dict[HostChanges, int] = {}
+
         def failed() -> list[Task]:
-            return [task for task in tasks if task.host.has_failed(task.step.unit)]
+            return [
+                task
+                for task in tasks
+                if exits.get(task.host, 0) >= exits_max or task.host.has_failed(task.step.unit)
+            ]
 
         def problems() -> Iterator[str]:
             yield from also()
@@ -136,7 +153,8 @@ class Rollout:
                 name = unit.group, unit.member
                 if not unit.sdk or name not in self._gate.members:
                     continue
-                if host.program_exits(unit):
+                exits[host] = host.program_exits(unit)
+                if exits[host]:
                     yield f"the program of {unit.group} has ended on {host.name}"
                 elif not self._gate.member(name).state:
                     yield f"the program on {host.name} must join $COORD_GROUP as $COORD_MEMBER"
@@ -153,7 +171,9 @@ class Rollout:
             return bool(self._gate.node_problem(step.unit.instance))
         if any(map(self._gate.member_problem, step.members)):
             return True
-        return any(host.has_crash_loop(step.unit) for host, one in self._tasks if one is step)
+        return any(
+            host.program_exits(step.unit) >= EXITS_MAX for host, one in self._tasks if one is step
+        )
 
     # ---- certificates ----
 
@@ -274,7 +294,9 @@ class Rollout:
                     self._restart(task)
                 elif step.action:
                     self._watch([task], hold_s=CHECKS_S if step.write else REPORT_S)
-                    if self._has_problem(step) and (self._pending(step) or step.unit.sdk):
+                    # With an SDK, it may need its new endpoints to find the cluster.
+                    absent = step.unit.sdk and not any(map(gate.session, step.members))
+                    if absent or (self._has_problem(step) and self._pending(step)):
                         self._restart_broken(task)
             if any(group in gate.groups for group, _ in step.members):
                 self._await([task])
@@ -405,9 +427,10 @@ class Rollout:
         self._apply(task)
         try:
             self._restart(task)
-            self._await([task], hold_s=CHECKS_S)
+            self._await([task], hold_s=CHECKS_S, exits_max=1)
         except NotHealthy as error:
-            if not (self._has_problem(task.step) and (task.step.write or task.step.remove)):
+            is_cause = gate.member_problem(name) or task.host.program_exits(task.step.unit)
+            if not (gate.status and is_cause and (task.step.write or task.step.remove)):
                 raise
             self._roll_back([task])
             result = f"The previous files are back on {task.host.name}."
