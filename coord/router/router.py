@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from coord.api.v1 import discovery_pb2, types_pb2
+from coord.core.identity import ClusterIdentity
 from coord.core.serving import SlotState
 from coord.errors import CoordError, NotFound, Rejected, TooMuch
 from coord.net.addresses import join_address
@@ -210,7 +211,18 @@ class Router:
                 failed_at = None
             await asyncio.sleep(scaled(RETRY_S))
 
+    def _drop_targets_of_former_cluster(self) -> None:
+        """Another cluster may have another primary, or another service at the old address."""
+        cluster, source = self._nodes.directory.cluster, self._view.cluster
+        is_own = cluster.identity.matches(ClusterIdentity(*source.partition("/")[::2]))
+        if (self._view.owner or self._listed) and (cluster.is_replaced or not is_own):
+            log.warning("another cluster has replaced '%s', whose members get no callers", source)
+            self._view, self._listed = View(cluster=source), {}
+            self._save_now.set()
+            self._steer_now.set()
+
     def _lose_nodes(self, error: CoordError) -> None:
+        self._drop_targets_of_former_cluster()
         if not self._cut_off:
             log.warning("the nodes do not answer: %s", error.message)
             self._cut_off = True
@@ -251,6 +263,7 @@ class Router:
                 )
                 log.warning("not registered, so %s: %s", effect, error.message)
             self._report_error, routes.awaited = type(error), False
+            self._drop_targets_of_former_cluster()
             if settings.spreads and self._remembered:
                 self._lose_nodes(error)
             await asyncio.sleep(scaled(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S))

@@ -7,7 +7,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from coord.api.v1 import discovery_pb2, types_pb2
+from coord.client.transport.binding import Answer
 from coord.client.transport.directory import NodeDirectory
+from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError, Rejected, Unavailable
 from coord.router import router as routers
 from coord.router import routes
@@ -29,8 +31,8 @@ def view(index, term, address=A, cluster="main", **slot):
 
 class ScriptedNodes:
     def __init__(self):
-        self.directory = NodeDirectory(["node:1"])
-        self.directory.cluster.admit(types_pb2.ResponseHeader(cluster_id="main"))
+        self.directory = NodeDirectory(["node:1", "node:2", "node:3"])
+        self.directory.cluster.restore({"id": "main"})
         self.current = None
         """None while the nodes are down."""
         self.reports = []
@@ -265,6 +267,33 @@ async def test_the_remembered_primary_is_used_only_if_no_node_answers(routing, t
     async with routing(view(3, 2, B)) as (_, proxy):  # The cluster was set up again.
         await proxy.until(B)
         assert A not in proxy.orders
+
+
+@pytest.mark.parametrize("to", ["primary", "standbys"])
+@pytest.mark.parametrize("ancestors", [(), ("main",)])
+async def test_targets_are_dropped_when_another_cluster_has_the_endpoints(
+    routing, tmp_path, to, ancestors
+):
+    async with routing(view(9, 1, A), to=to, targets={A: "send"}, request_timeout_s=1):
+        await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
+    async with routing(to=to, has_handshake=False) as (nodes, proxy):
+        await proxy.until(A)
+        other = Answer(ClusterIdentity("other", "uid", 1, ancestors), has_leader=True)
+        nodes.directory.cluster.settle({"node:1": other, "node:2": other}, 0)
+        await proxy.until(A, "hold", "disconnect")
+        await eventually(lambda: A not in (tmp_path / FILE).read_text())
+
+
+@pytest.mark.parametrize("answers", [["other"], ["other", "other", "main"]])
+async def test_wrong_endpoints_do_not_cost_the_remembered_primary(routing, tmp_path, answers):
+    async with routing(view(9, 1, A)):
+        await until_saved(tmp_path, 1)
+    async with routing(has_handshake=False) as (nodes, proxy):
+        found = {f"node:{n}": Answer(ClusterIdentity(one)) for n, one in enumerate(answers, 1)}
+        nodes.directory.cluster.settle(found, 0)
+        await proxy.until(A)
+        await asyncio.sleep(0.1)
+        assert proxy.orders == [A]
 
 
 async def test_the_file_of_another_group_or_a_damaged_one_is_ignored(routing, tmp_path, caplog):

@@ -87,6 +87,9 @@ class ClusterBinding:
         """No call may take effect before a survey, because the endpoints may disagree."""
         self.problem = ""
         """What the last survey found wrong, with the remedy."""
+        self.is_replaced = False
+        """The last survey found no node of the own cluster, and one that cannot be followed at most
+        of the configured endpoints."""
         self.on_change: Callable[[], object] = lambda: None
         self._configured = frozenset(configured)
         self._unusable_until_ms: MemberMs | None = None
@@ -105,7 +108,7 @@ class ClusterBinding:
             return False
         if own.uid and own.uid != header.cluster_uid:
             return False
-        self._unusable_until_ms = None
+        self._unusable_until_ms, self.is_replaced = None, False
         self.keep_receipt(header.receipt)
         if header.cluster_id:
             self._bind(identity_in(header))
@@ -135,7 +138,7 @@ class ClusterBinding:
     def settle(self, answers: Mapping[str, Answer], now: MemberMs) -> None:
         """Takes the answers of all endpoints that gave one."""
         known = {endpoint: one for endpoint, one in sorted(answers.items()) if one.identity}
-        self.problem, self._unusable_until_ms = "", None
+        self.problem, self._unusable_until_ms, self.is_replaced = "", None, False
         if not known:
             return
         if self.identity:
@@ -169,6 +172,7 @@ class ClusterBinding:
                 f"Correct the endpoints. If '{own}' is gone for good, as after a rebuild, name its "
                 f"replacement with {HOW_TO_TELL} and restart this program"
             )
+            self.is_replaced = 2 * len(self._configured & foreign.keys()) > len(self._configured)
             if self._configured <= foreign.keys():
                 self._unusable_until_ms = now + VERDICT_MS
 
