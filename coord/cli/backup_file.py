@@ -1,9 +1,4 @@
-"""The backup file: one line of JSON (see it with `head -1`), then a serialized
-coord.store.v1.State.
-
-The header gives the state's length and SHA-256, so truncation is detected. Readers ignore keys that
-they do not know.
-"""
+"""Reads and writes backup files and pipes. `coord.wire.backups` has the format."""
 
 import json
 import os
@@ -21,9 +16,8 @@ from coord.core.state import State
 from coord.errors import Conflict, StorageError
 from coord.system import SystemClock, SystemDisk
 from coord.system.files import write_atomically
-from coord.wire.states import decode_state
+from coord.wire.backups import FORMAT, decode_backup
 
-FORMAT = "coord backup 1"
 MAX_HEADER_BYTES = 4096
 """Maximum length of the header line in bytes; a real one has about 300."""
 MAX_SOURCE_LENGTH = 200
@@ -121,6 +115,11 @@ def _check_not_older(file: Path, backup: Backup) -> None:
 
 def read_backup(file: Path) -> tuple[dict[str, Any], State]:
     """Return the header and the state. Raises StorageError for an invalid or damaged file."""
+    return decode_backup(str(file), read_content(file))
+
+
+def read_content(file: Path) -> bytes:
+    """Raises StorageError."""
     try:
         with (
             nullcontext(sys.stdin.buffer)
@@ -132,23 +131,4 @@ def read_backup(file: Path) -> tuple[dict[str, Any], State]:
     except OSError as error:
         remedy = ". Run this command with sudo" if isinstance(error, PermissionError) else ""
         raise StorageError(f"{file} cannot be read: {error.strerror}{remedy}") from error
-    try:
-        header = json.loads(line)
-        kind, _ = header["format"], header["taken_at"]
-        length, digest = header["bytes"], header["sha256"]
-    except (ValueError, TypeError, KeyError):
-        kind = ""
-    if kind != FORMAT:
-        raise StorageError(f"{file} is not a coord backup (its first line is not a backup header)")
-    if len(stored) != length or sha256(stored).hexdigest() != digest:
-        raise StorageError(
-            f"{file} is damaged: wrong length or checksum ({len(stored)} of {length} bytes). "
-            f"Use another backup"
-        )
-    try:
-        return header, decode_state(stored)
-    except ValueError as error:
-        raise StorageError(
-            f"{file} is intact, but this version cannot read it ({error}): use the version that "
-            f"saved it, or a newer one"
-        ) from error
+    return line + stored

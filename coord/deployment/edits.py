@@ -26,6 +26,9 @@ class Edits:
     def __init__(self, undo: ExitStack) -> None:
         self._undo = undo
 
+    def undo(self) -> None:
+        self._undo.close()
+
     def reserve(self, *paths: Path) -> None:
         """For files that the caller is about to create."""
         for path in paths:

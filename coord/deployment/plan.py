@@ -150,7 +150,7 @@ def plan_host(
         plan.install = " ".join([package.digest, *sorted({*databases, *missing})])
         plan.problems += host_checks.check_installation(survey, package)
         plan.notes += host_checks.untested_system(survey)
-    current = _parse_cluster(survey.get("text", CLUSTER_FILE))
+    current = parse_cluster(survey.get("text", CLUSTER_FILE))
     plan.new_node = current is None and any(unit.kind == "node" for unit in host.units)
     plan.problems += check_cluster(survey, cluster_id)
 
@@ -164,7 +164,7 @@ def plan_host(
                 f"{'some processes of ' * (unit.kind == 'agent')}{unit.name} will run the old "
                 f"version until you restart it"
             )
-        if current and unit.kind == "node" and (new := _parse_cluster(_wanted_text(unit))):
+        if current and unit.kind == "node" and (new := parse_cluster(_wanted_text(unit))):
             old, kept = ({rule.name for rule in one.security.access} for one in (current, new))
             plan.revoked = old - kept
         plan.masks += host_checks.services_to_mask(unit, survey, plan.packages)
@@ -265,7 +265,7 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
     return Action.RELOAD if changed is not None and changed <= RELOADED_KEYS else Action.RESTART
 
 
-def _parse_cluster(text: str) -> Config | None:
+def parse_cluster(text: str) -> Config | None:
     try:
         return parse(text, Path(CLUSTER_FILE))
     except ConfigError:
@@ -280,7 +280,7 @@ def _wanted_text(unit: Unit) -> str:
 
 def _changed_node_keys(unit: Unit, survey: Survey) -> set[str] | None:
     """None: the host has no valid file. A node that is added or removed changes no key."""
-    configs = map(_parse_cluster, (survey.get("text", CLUSTER_FILE), _wanted_text(unit)))
+    configs = map(parse_cluster, (survey.get("text", CLUSTER_FILE), _wanted_text(unit)))
     old, new = (
         config and node_settings(config, unit.instance) | machine_settings(config, unit.instance)
         for config in configs
@@ -292,7 +292,7 @@ def _changed_node_keys(unit: Unit, survey: Survey) -> set[str] | None:
 
 
 def check_cluster(survey: Survey, cluster_id: str) -> Iterator[str]:
-    current = _parse_cluster(survey.get("text", CLUSTER_FILE))
+    current = parse_cluster(survey.get("text", CLUSTER_FILE))
     if current is None and survey.get("text", CLUSTER_FILE):
         yield (
             f"its {CLUSTER_FILE} is invalid, so its cluster and its data directory are unknown; "
@@ -354,7 +354,7 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
             f"[storage] dir differs, so the node would start without its data; stop the node, move "
             f"the data, and change the key in {CLUSTER_FILE} too"
         )
-    config, own = _parse_cluster(_wanted_text(step.unit)), survey.get("host", "addresses").split()
+    config, own = parse_cluster(_wanted_text(step.unit)), survey.get("host", "addresses").split()
     if config is None or step.running or not own:
         return
     try:

@@ -172,9 +172,10 @@ def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> No
 
 
 def test_backup_guide_recovers_from_quorum_loss(cluster_shell: GuideShell) -> None:
-    guide = (ROOT / "docs/how-to/backup.md").read_text()
-    blocks = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
-    nightly, stale, stop, last, new_id, epoch, restore, start, check = blocks
+    nightly = section("how-to/backup.md", "## Take a backup\n").block()
+    stale = section("how-to/backup.md", "## Take a backup without").block()
+    blocks = section(BY_HAND, "## Restore after").blocks()
+    stop, last, new_id, epoch, restore, start, check = blocks
     data = cluster_shell.root / "var/lib/coord"
 
     def on_every_machine(commands: str) -> str:

@@ -23,10 +23,12 @@ BIN = Path(sys.executable).parent
 UNSET = {name: None for name in os.environ if name.startswith("COORD_")}
 
 
-def coordctl(directory, line, code=0):
+def coordctl(directory, line, code=0, typed=None):
     """Runs in this process, and returns the output."""
     with chdir(directory):
-        result = CliRunner().invoke(cli, shlex.split(line), env=UNSET, catch_exceptions=False)
+        result = CliRunner().invoke(
+            cli, shlex.split(line), typed, env=UNSET, catch_exceptions=False
+        )
     assert result.exit_code == code, result.output
     return result.output
 

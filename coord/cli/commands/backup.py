@@ -208,7 +208,7 @@ def restore(
     --config is the new cluster's file, which needs a different [cluster] id. The new nodes must be
     stopped. After they start, no primary is granted until every old one must have stopped, as
     judged from the backup, that file and the old data. Run as root, it gives the files to the owner
-    of the storage directory.
+    of the storage directory. For deployed hosts, `coordctl restore-cluster` does all steps.
 
     \b
     Examples:

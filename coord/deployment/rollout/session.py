@@ -16,6 +16,7 @@ from coord.deployment.model import Host
 from coord.deployment.plan import plan_host
 from coord.deployment.ports import blocked_ports
 from coord.deployment.recovery import describe_origin
+from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
@@ -42,10 +43,11 @@ def deploy_hosts(
     """Returns the plan, for JSON. Without `names`, it deploys all hosts."""
     console, path = site.console, site.directory / CLUSTER_FILE
     config = load(path)
+    refuse_during_restore(site.directory, config.cluster.id)
     with console.progress_only(), ExitStack() as stack:
         surveys, changes = plan_hosts(site, names, wheels or {})
         if not force:
-            _refuse_to_undo(site, surveys, changes)
+            refuse_to_undo(site, surveys, changes)
         pins, timing = versions.choose(surveys), None
         notes = [f'{name} gets version = "{one}" in deploy.toml' for name, one in pins.items()]
         notes += [
@@ -100,7 +102,7 @@ def deploy_hosts(
             for group, member in former:  # First, because the new record no longer names them.
                 request = admin_pb2.RemoveMemberRequest(group=group, member=member)
                 gate.client().call(request, admin_pb2.RemoveMemberResponse)
-            _record(site, surveys, changes)
+            record_deployment(site, surveys, changes)
         if needed and not dry_run:
             console.say("")
             try:
@@ -144,7 +146,7 @@ def _try_ports_again(site: Site, surveys: dict[Host, Survey], notes: list[str]) 
                 site.console.show_note(note)
 
 
-def _refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
+def refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
     if any(host.plan.changes_files for host in changes):
         site.refuse_if_outdated(surveys)
     refuse(
@@ -170,7 +172,7 @@ def _refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostC
     )
 
 
-def _record(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
+def record_deployment(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
     """Before the first change, because a deployment that has stopped must not be undone either."""
     deployment, unknown = site.load(), site.unknown_deployments(surveys)
     new = [history.new_deployment(site.directory)] * any(h.plan.changes_files for h in changes)

@@ -1,4 +1,4 @@
-"""The backup and the restore of docs/how-to/backup.md."""
+"""The backup of docs/how-to/backup.md, and the restore of maintain-manually.md."""
 
 from tools.vm.checks import require
 from tools.vm.manual import section
@@ -8,7 +8,7 @@ from tools.vm.testbed import Testbed
 async def back_up_and_restore(testbed: Testbed) -> None:
     """Back up, lose two nodes' data, and restore from the survivor."""
     workstation, (survivor, *others) = testbed.workstation, testbed.guests
-    guide = section("how-to/backup.md", "## Restore after losing")
+    guide = section("how-to/maintain-manually.md", "## Restore after losing")
     old = await testbed.healthy_service()
     await survivor.run(section("how-to/backup.md", "## Take a backup\n").block())
     await workstation.run("coordctl group create after-backup")

@@ -1,0 +1,1 @@
+"""`coordctl restore-cluster`: replaces a deployed cluster that has lost its majority."""

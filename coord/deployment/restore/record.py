@@ -1,0 +1,98 @@
+"""What the cluster's directory keeps of its restores, so that a second run continues the first."""
+
+import json
+import re
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final, Literal
+
+from coord.config.load import read_text
+from coord.deployment.edits import all_or_nothing
+from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE
+from coord.errors import ConfigError
+from coord.system.files import write_atomically
+
+FOLDER: Final = "restores"
+FILE: Final = f"{FOLDER}/last.json"
+CHOSEN: Final = "chosen.backup"
+"""The other backups in a restore's folder are the survivors' old data."""
+
+
+@dataclass(slots=True)
+class Record:
+    """It applies only while cluster.toml has `id`. No host's data changes before that."""
+
+    old_id: str = ""
+    id: str = ""
+    epoch: int = 0
+    stage: Literal["chosen", "written", "done"] = "done"
+    """chosen: the backups are in the folder, and no new node was started. written: every node has
+    the restored data, and may have run, so this restore never writes data again."""
+
+    def save(self, directory: Path, backups: dict[str, bytes] | None = None) -> None:
+        """Raises ConfigError."""
+        folder = directory / FOLDER / self.id
+        try:
+            folder.mkdir(0o700, parents=True, exist_ok=True)
+            (folder.parent / ".gitignore").write_text("*\n")
+            for name, content in (backups or {}).items():
+                write_atomically(folder / name, content, mode=0o600)
+            write_atomically(directory / FILE, json.dumps(asdict(self)).encode())
+        except OSError as error:
+            raise ConfigError(f"cannot write to {folder}: {error.strerror}") from None
+
+    def backups(self, directory: Path) -> dict[str, bytes]:
+        """By file name. Raises ConfigError."""
+        folder = directory / FOLDER / self.id
+        try:
+            return {
+                one.name: one.read_bytes() for one in {folder / CHOSEN, *folder.glob("*.backup")}
+            }
+        except OSError as error:
+            raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
+
+
+def first_id(cluster_id: str) -> str:
+    """Without what `restored_id` has added, and short enough for that."""
+    return re.sub(r"-r\d{7}$", "", cluster_id)[:100]
+
+
+def restored_id(cluster_id: str, epoch: int) -> str:
+    return f"{first_id(cluster_id)}-r{epoch:07}"
+
+
+def rename_cluster(directory: Path, new_id: str, ancestors: Iterable[str]) -> None:
+    """An agent's file may go on naming an ancestor, but not a restored cluster of which the
+    backup knows nothing. Raises ConfigError."""
+    kept = {name.partition("/")[0] for name in ancestors}
+    restored = re.compile(rf"({re.escape(first_id(new_id))}-r\d{{7}})(/\w+)?")
+    with all_or_nothing() as edits:
+        for path in directory.glob(f"services/**/{AGENT_FILE}"):
+            old = read_text(path)
+            if (new := restored.sub(lambda m: m[0] if m[1] in kept else new_id, old)) != old:
+                edits.replace(path, new)
+        with edits.document(directory / CLUSTER_FILE) as file:
+            file.setdefault("cluster", {})["id"] = new_id
+
+
+def last_restore(directory: Path) -> Record:
+    """Raises ConfigError."""
+    try:
+        return Record(**json.loads((directory / FILE).read_bytes()))
+    except FileNotFoundError:
+        return Record()
+    except (OSError, ValueError, TypeError) as error:
+        raise ConfigError(
+            f"cannot read {directory / FILE} ({error}): repair or delete it"
+        ) from None
+
+
+def refuse_during_restore(directory: Path, cluster_id: str) -> None:
+    """A deployment would start the new nodes without their data."""
+    record = last_restore(directory)
+    if (record.id, record.stage) == (cluster_id, "chosen"):
+        raise ConfigError(
+            "nothing was changed, because a restore has not finished: run `coordctl "
+            f"restore-cluster` again. If you have finished it by hand, delete {FILE}"
+        )

@@ -1,0 +1,324 @@
+"""One run of `coordctl restore-cluster`.
+
+The order makes every interruption safe: stop and disable the old nodes; keep their data, the new id
+and the epoch in the directory; write the data of all nodes; record that; and only then start one.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
+from typing import Any
+
+from coord.config import Config, load
+from coord.config.durations import format_duration
+from coord.core.fsm.old_authority import OldAuthority, judge
+from coord.core.fsm.restore import epoch_at
+from coord.deployment import layout, package
+from coord.deployment.changes import HostChanges
+from coord.deployment.edits import all_or_nothing
+from coord.deployment.model import Host
+from coord.deployment.new_host import parse_host
+from coord.deployment.plan import parse_cluster, plan_host
+from coord.deployment.ports import OPEN
+from coord.deployment.replacement import move_host
+from coord.deployment.restore.findings import Findings
+from coord.deployment.restore.members import describe_members
+from coord.deployment.restore.record import (
+    CHOSEN,
+    FILE,
+    Record,
+    last_restore,
+    rename_cluster,
+    restored_id,
+)
+from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_node
+from coord.deployment.restore.steps import RestoreRollout
+from coord.deployment.rollout.session import record_deployment, refuse_to_undo
+from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.ssh import Connection, HostError
+from coord.deployment.survey import CLUSTER_FILE, Survey, ask
+from coord.errors import ConfigError, CoordError
+from coord.net.addresses import split_address
+from coord.system import SystemClock
+
+STOPPED = "The restore has stopped. Run the same command again to continue it."
+WORKS = "a majority of the nodes works; for a lost host, run: coordctl replace-host NAME"
+UNREACHABLE = (
+    "every host of the directory must answer. Name a lost host's new machine with --lost "
+    "NAME[=ADDRESS]. If it has none yet, also take it out of cluster.toml and deploy.toml"
+)
+
+
+class Restore:
+    """Raises CoordError."""
+
+    def __init__(
+        self, site: Site, lost: Mapping[str, str], given: Source | None, wheels: dict[str, bytes]
+    ) -> None:
+        """`lost` has each lost host's new `[USER@]ADDRESS`, or an empty string."""
+        self._site, self._console = site, site.console
+        self._lost, self._given, self._wheels = lost, given, wheels
+        self._path = site.directory / layout.CLUSTER_FILE
+        self._config = load(self._path)
+        """As it was before this run."""
+        self._record = last_restore(site.directory)
+        """While its stage is "done", this run has yet to begin a restore."""
+        if self._record.id != self._config.cluster.id:
+            self._record.stage = "done"
+        self._surveys: dict[Host, Survey] = {}
+        self._installed: dict[Host, Config] = {}
+        """The cluster.toml of the hosts that have a node and its files, as of `_surveys`."""
+
+    def run(self, confirm: Callable[[], None], *, dry_run: bool) -> dict[str, Any]:
+        """Returns the result, for JSON. `confirm` raises unless the operator agrees."""
+        site, plan = self._site, {}
+        before = site.load().hosts
+        if self._record.stage != "written":
+            with closing(site.gate(self._config.timing.timeout_factor)) as gate:
+                gate.begin(())
+                refuse([WORKS] if gate.status else [])
+        with all_or_nothing() as edits:
+            for name, address in self._lost.items():
+                if address:
+                    (old,) = select_hosts(deployment := site.load(), [name])
+                    move_host(edits, deployment, old, parse_host(address, name))
+            changes = self._survey()
+            refuse_to_undo(site, self._surveys, changes)
+            if self._continues_after_writing():
+                findings = None
+                self._console.say(
+                    f"The nodes of '{self._record.id}' have their data, and only have to start. If "
+                    f"they have lost it since, delete {FILE}, and run this again."
+                )
+            else:
+                findings = self._examine(before)
+                self._console.show_plan(plan := self._plan(findings, changes))
+            if dry_run:
+                edits.undo()
+                return {"dry_run": True, **plan}
+            if findings:
+                confirm()
+        try:
+            with self._console.warn_if_stopped(STOPPED):
+                if findings:
+                    self._stop_and_choose(findings)
+                    changes = self._survey()
+                return {"dry_run": False, **plan, **self._carry_out(changes)}
+        except CoordError as error:  # Other codes promise that nothing has changed.
+            raise CoordError(error.message.removeprefix("nothing was changed, ")) from None
+
+    # ---- before the confirmation ----
+
+    def _survey(self) -> list[HostChanges]:
+        site, config, code = self._site, load(self._path), package.build_package()
+        self._surveys, problems = site.survey(list(site.load().hosts))
+        refuse(problems, next=UNREACHABLE)
+        self._installed, changes = {}, []
+        for host, survey in self._surveys.items():
+            expected, own = config.cluster.id, parse_cluster(survey.get("text", CLUSTER_FILE))
+            if own and any(node.name == host.name for node in own.nodes):
+                self._installed[host] = own
+            if own and (own.cluster.id, self._record.stage) == (self._record.old_id, "chosen"):
+                expected = own.cluster.id
+            enabled = dict(survey.facts.get("enabled", {}))
+            if enabled.get(_node_unit(host)) == "disabled":  # A deployment would refuse it.
+                del enabled[_node_unit(host)]
+            seen = replace(survey, facts={**survey.facts, "enabled": enabled})
+            plan = plan_host(host, seen, code, expected, SystemClock().wall_ms() // 1000)
+            problems += [f"{host.name}: {problem}" for problem in plan.problems]
+            changes.append(HostChanges(site.connect(host), plan, code, self._wheels))
+        refuse(problems)
+        return changes
+
+    def _continues_after_writing(self) -> bool:
+        """If a node's host was lost since, the restored cluster needs a restore of its own."""
+        if self._record.stage == "written":
+            nodes = load(self._path).nodes
+            if sum(own.nodes == nodes for own in self._installed.values()) < len(nodes):
+                self._record.stage = "done"
+        return self._record.stage == "written"
+
+    def _examine(self, before: tuple[Host, ...]) -> Findings:
+        """Raises unless the restore may go on. `before` has the old addresses."""
+        record, continues = self._record, self._record.stage == "chosen"
+        findings = Findings({host.name for host in self._surveys})
+        for host, survey in self._surveys.items():
+            own = self._installed.get(host)
+            if host.units and not survey.facts.get("file"):
+                findings.blank.add(host.name)
+            elif host.units and not (continues and (not own or own.cluster.id == record.id)):
+                findings.survivors.add(host.name)
+        findings.survivors.update(self._answering(before))
+        for config in self._installed.values() or [self._config]:
+            findings.old_nodes.update(node.name for node in config.nodes)
+        for host, own in self._installed.items():
+            connection, node = self._site.connect(host), own.node(host.name)
+            found = from_disk(connection, str(own.data_dir(node.name)))
+            if isinstance(found, str) and self._surveys[host].is_running(_node_unit(host)):
+                refuse([WORKS] if isinstance(from_node(connection, node), Source) else [])
+                found = from_node(connection, node, "--stale")
+            if isinstance(found, str):
+                findings.unreadable[host.name] = found
+            else:
+                findings.sources.append(found)
+        problems = list(findings.check_lost(self._lost, self._given))
+        if not continues:
+            refuse([*problems, *findings.check_sources(self._given, self._config.cluster.id)])
+            return findings
+        chosen, *old = self._saved()
+        if self._given and self._given.content != chosen.content:
+            problems.append("the unfinished restore has another backup; leave out --backup")
+        reached = max(one.rank for one in (chosen, *old))
+        for one in findings.sources:
+            if one.has_run if one.identity.id == record.id else one.rank > reached:
+                problems.append(
+                    f"{one} has run since this restore began; go on with that cluster, and "
+                    f"delete {FILE}"
+                )
+        refuse(problems)
+        self._given, findings.sources, findings.unreadable = chosen, old, {}
+        return findings
+
+    def _answering(self, before: tuple[Host, ...]) -> Iterator[str]:
+        """The lost hosts that the workstation or any host finds at their old addresses."""
+        for host in before:
+            if all(host.ssh != other.ssh for other in self._surveys):
+                self._console.log(f"checking the old address of {host.name} ({host.ssh})")
+                with suppress(HostError), closing(Connection(host, None)) as connection:
+                    if ask(connection, ()).units():
+                        yield host.name
+        configs = (self._config, *self._installed.values())
+        peers = {(n.name, n.peer) for one in configs for n in one.nodes if n.name in self._lost}
+        words = [str(word) for name, peer in peers for word in (name, *split_address(peer))]
+        for host in self._surveys:
+            lines = self._site.connect(host).call("try_ports", *words).splitlines()
+            yield from (name for name in self._lost if f"{name} {OPEN}" in lines)
+
+    def _plan(self, findings: Findings, changes: list[HostChanges]) -> dict[str, Any]:
+        hosts = []
+        for host in (one.plan.host for one in changes):
+            has_node = _has_node(host)
+            steps = {
+                "stop its node, and keep the old data": host in self._installed,
+                f"install it on {host.ssh}": host.name in findings.blank,
+                "restore and start its node": has_node,
+                "start or reload its services": len(host.units) > has_node,
+            }
+            why = findings.unreadable.get(host.name)
+            notes = [] if why is None else [f"its node's data cannot be read: {why}"]
+            hosts.append(
+                {"name": host.name, "changes": [*filter(steps.get, steps)], "notes": notes}
+            )
+        chosen = findings.choose(self._given)
+        assert chosen is not None
+        old = self._judge(chosen, findings.sources)
+        cluster = [
+            f"restore from {chosen}, under a new id; later changes are lost",
+            f"grant nothing for {_duration(old.quiet_ms)}",
+            *(
+                f"keep {g} waiting for {_duration(ms)} (failsafe)"
+                for g, ms in old.failsafe_ms.items()
+            ),
+        ]
+        notes = [f"{one} is more advanced" for one in findings.sources if one.rank > chosen.rank]
+        notes += [
+            f"the backup does not show that {name} has data, so any member may become primary; "
+            f"none is started. Let only the last primary's agent run until it serves"
+            for name in sorted(self._unrecorded_databases(chosen))
+        ]
+        return {"hosts": hosts, "cluster": cluster, "notes": notes}
+
+    def _judge(self, chosen: Source, old: list[Source]) -> OldAuthority:
+        config = self._config
+        return judge(chosen.state, config.settings, config.groups, [one.state for one in old])
+
+    def _unrecorded_databases(self, chosen: Source) -> set[str]:
+        groups = {unit.group for host in self._surveys for unit in host.units if unit.data}
+        return groups - {name for name, group in chosen.state.groups.items() if group.data}
+
+    def _saved(self) -> list[Source]:
+        """The chosen one first."""
+        files = self._record.backups(self._site.directory)
+        return [Source.of(name, files[name]) for name in sorted(files, key=CHOSEN.__ne__)]
+
+    # ---- after it ----
+
+    def _stop_and_choose(self, findings: Findings) -> None:
+        for host in self._installed:
+            self._console.say(f"{host.name}: stopping {_node_unit(host)}")
+            self._site.connect(host).call("stop", _node_unit(host))
+        if self._record.stage == "chosen":
+            return
+        findings.sources = []  # A node may have received more since the plan.
+        for host, own in self._installed.items():
+            found = from_disk(self._site.connect(host), str(own.data_dir(own.node(host.name).name)))
+            if isinstance(found, Source):
+                findings.sources.append(found)
+            elif host.name not in findings.unreadable:
+                raise HostError(f"{host.name}: its node's data cannot be read any more: {found}")
+        refuse(list(findings.check_sources(self._given, self._config.cluster.id)))
+        chosen, cluster = findings.choose(self._given), self._config.cluster
+        assert chosen is not None
+        authority = self._judge(chosen, findings.sources)
+        try:
+            epoch = epoch_at(SystemClock().wall_ms(), max(self._record.epoch, authority.epoch))
+        except ValueError as error:
+            raise ConfigError(f"{error}; is the clock right?") from None
+        self._record = Record(cluster.id, restored_id(cluster.id, epoch), epoch, "chosen")
+        old = {f"old-{one.name}.backup": one.content for one in findings.sources}
+        self._record.save(self._site.directory, {CHOSEN: chosen.content, **old})
+        rename_cluster(self._site.directory, self._record.id, authority.ancestors)
+
+    def _carry_out(self, changes: list[HostChanges]) -> dict[str, Any]:
+        site, record = self._site, self._record
+        chosen, *old = self._saved()
+        record_deployment(site, self._surveys, changes)
+        with closing(site.gate(self._config.timing.timeout_factor)) as gate:
+            rollout = RestoreRollout(site.cluster, self._console, changes, gate, yes=False)
+            if record.stage == "chosen":
+                rollout.write_nodes(self._write_data)
+                for host in filter(lambda host: not _has_node(host), self._surveys):
+                    site.connect(host).call(
+                        "remove", CLUSTER_FILE
+                    )  # A former node's has the old id.
+                record.stage = "written"
+                record.save(site.directory)
+            rollout.start_nodes()
+            rollout.start_services(self._unrecorded_databases(chosen))
+            gate.timeout_s += self._judge(chosen, old).quiet_ms / 1000
+            rollout.await_old_leases()
+            assert gate.status is not None
+            groups = [one for one in gate.status.groups if one.condition == "no_primary"]
+        newest = max((chosen, *old), key=lambda one: one.rank).state
+        waiting = []
+        for group in groups:
+            members = [one._asdict() for one in describe_members(site, group, newest, self._lost)]
+            waiting.append({"group": group.name, "warnings": [*group.warnings], "members": members})
+        record.stage = "done"
+        record.save(site.directory)
+        return {"cluster_id": record.id, "epoch": record.epoch, "waiting": waiting}
+
+    def _write_data(self, host: Host) -> None:
+        """The host's own command refuses the data of a new cluster that has run."""
+        create = '[ -e "$0" ] || install -d -o coord -g coord -m 0700 "$0"'  # It decides the owner.
+        self._site.connect(host).call("run", "sh", "-c", create, str(self._config.storage.dir))
+        files = self._record.backups(self._site.directory)
+        command = [COORDCTL, "backup", "restore", CHOSEN, "--config", CLUSTER_FILE, "-o", "json"]
+        command += [f"--node={host.name}", f"--epoch={self._record.epoch}", "--move-aside", "--yes"]
+        command += [f"--old-data={name}" for name in sorted(files) if name != CHOSEN]
+        moved = json.loads(self._site.connect(host).call("run", *command, payload=files))["moved"]
+        kept = "".join(f"; what it had is in {path}" for path in moved.values())
+        self._console.say(f"{host.name}: restored its node's data{kept}")
+
+
+def _has_node(host: Host) -> bool:
+    return any(unit.kind == "node" for unit in host.units)
+
+
+def _node_unit(host: Host) -> str:
+    return f"coordd@{host.name}.service"
+
+
+def _duration(ms: int) -> str:
+    return format_duration(-(-ms // 1000) * 1000)

@@ -1,0 +1,79 @@
+"""The states from which a cluster can be restored, and the choice among them."""
+
+import io
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Final, Self
+
+from coord.config.schema import NodeConfig
+from coord.core.identity import ClusterIdentity
+from coord.core.state import State
+from coord.deployment.ssh import Connection
+from coord.deployment.survey import CLUSTER_FILE
+from coord.engine.bootstrap import FIRST_TERM
+from coord.wire.backups import decode_backup
+
+COORDCTL: Final = "/opt/coord/bin/coordctl"
+_SAVE: Final = f'if {COORDCTL} "$@" saved.backup >/dev/null; then cat saved.backup; fi'
+"""It succeeds without output if there is no state, so that only a broken connection raises."""
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    name: str
+    """Of a node, or of a file."""
+    content: bytes = field(repr=False)
+    """A backup file."""
+    state: State = field(repr=False)
+    raft_term: int
+
+    @classmethod
+    def of(cls, name: str, content: bytes) -> Self:
+        """Raises StorageError."""
+        header, state = decode_backup(name, content)
+        return cls(name, content, state, header.get("last_raft_term", 0))
+
+    @property
+    def identity(self) -> ClusterIdentity:
+        return ClusterIdentity.of(self.state.settings)
+
+    @property
+    def rank(self) -> tuple[int, int, int]:
+        """Higher is more advanced. Raft terms begin again after a restore."""
+        return self.identity.epoch, self.raft_term, self.state.applied
+
+    @property
+    def has_run(self) -> bool:
+        """False for restored data whose node has never had a leader."""
+        return self.raft_term > FIRST_TERM or not self.identity.epoch
+
+    def is_related_to(self, other: "Source") -> bool:
+        earlier, later = sorted((self.identity, other.identity), key=lambda one: one.epoch)
+        return later.continues(earlier) or later.is_later_sibling_of(earlier)
+
+    def __str__(self) -> str:
+        state = self.state
+        facts = f"'{self.identity.id}', raft term {self.raft_term}, log index {state.applied}"
+        if times := [log[-1].at_ms for log in (state.audit, *state.history.values()) if log]:
+            facts += f", last event {datetime.fromtimestamp(max(times) // 1000, UTC):%F %T} UTC"
+        return f"{self.name} ({facts})"
+
+
+def from_disk(connection: Connection, directory: str) -> Source | str:
+    """The state of a stopped node, or why there is none."""
+    return _save(connection, "backup", "save", "--data-dir", directory)
+
+
+def from_node(connection: Connection, node: NodeConfig, *options: str) -> Source | str:
+    """Asks on the node's own host, because the workstation may not be let in."""
+    target = ("--config", CLUSTER_FILE, "-e", node.api)
+    return _save(connection, *target, "backup", "save", *options)
+
+
+def _save(connection: Connection, *arguments: str) -> Source | str:
+    command, output = ["sh", "-c", _SAVE, "sh", *arguments], io.BytesIO()
+    messages = connection.stream("backup", command, io.BytesIO(), output)
+    if not output.getvalue():
+        return " ".join(messages.split()).removeprefix("error: ").partition(". ")[0]
+    source = Source.of(connection.host.name, output.getvalue())
+    return source if source.identity else "its node never joined a cluster"

@@ -1,0 +1,53 @@
+"""The changes of a restore on the hosts, once the old nodes are stopped."""
+
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from coord.core.warnings import GroupCode
+from coord.deployment.model import Host
+from coord.deployment.rollout.steps import REPORT_S, Rollout, Task
+
+
+class RestoreRollout(Rollout):
+    """It waits for no service, because a database serves only once an operator has named its
+    primary. The services' steps stay on the hosts' record, so the next deployment checks them."""
+
+    def write_nodes(self, write_data: Callable[[Host], None]) -> None:
+        """The nodes stay disabled, so that no reboot starts one before all have their data."""
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._prepare, self._hosts))
+        self._trust_new_authorities()
+        for task in self._stopped("node"):
+            task.step.enable = False
+            self._apply(task)
+            write_data(task.host.plan.host)
+
+    def start_nodes(self) -> None:
+        for task in (tasks := self._stopped("node")):
+            task.host.systemctl("enable", task.step.unit)
+            self._restart(task)
+        self._await(tasks)
+        for host, step in tasks:
+            host.finish(step)
+
+    def start_services(self, except_groups: Collection[str]) -> None:
+        """A surviving agent is reloaded, because it may need the new addresses."""
+        for task in (*self._needed("agent"), *self._stopped("router")):
+            step = task.step
+            if step.verb == "reload" and not self._owns(step):
+                self._apply(task)
+            elif not step.running and step.unit.group not in except_groups:
+                self._apply(task)
+                self._restart(task)
+
+    def await_old_leases(self) -> None:
+        def waits() -> Iterator[str]:
+            groups = self._gate.status.groups if self._gate.status else ()
+            codes = {warning.code for group in groups for warning in group.warning_details}
+            if GroupCode.OLD_LEASES_WAIT.name in codes:
+                yield "the old cluster's leases must expire"
+
+        self._gate.wait(waits, hold_s=REPORT_S)
+
+    def _stopped(self, kind: str) -> list[Task]:
+        return [task for task in self._needed(kind) if not task.step.running]
