@@ -14,7 +14,8 @@ LOST_AFTER_S = 1.0
 FIRST_AFTER_S = 5.0
 """How long a node that has just started may take to find its majority."""
 BOOT_S = 120.0
-"""Until then, that is no error, because the other hosts may still be starting."""
+"""For this long after its start, a node without a majority only warns: the other hosts may still
+be starting, or be busy with that."""
 REPEAT_S = 60.0
 """A problem of the disk is logged again at this interval."""
 URGENT = (
@@ -27,6 +28,7 @@ URGENT = (
 class HealthLog:
     def __init__(self) -> None:
         self._had_majority = False
+        self._started_s: float | None = None
         self._lost_s: float | None = None
         self._logged_level = logging.NOTSET
         """At which the present lack of a majority has been logged."""
@@ -34,6 +36,8 @@ class HealthLog:
         self._of_receipts: set[str] = set()
 
     def note_majority(self, quorum: bool, now_s: float) -> None:
+        if self._started_s is None:
+            self._started_s = now_s
         if quorum:
             if self._logged_level and self._lost_s is not None:
                 after_ms = round((now_s - self._lost_s) * 1000)
@@ -43,9 +47,8 @@ class HealthLog:
         if self._lost_s is None:
             self._lost_s = now_s
         wait_s = LOST_AFTER_S if self._had_majority else FIRST_AFTER_S
-        lost_for_s = now_s - self._lost_s
-        level = logging.ERROR if self._had_majority or lost_for_s >= BOOT_S else logging.WARNING
-        if level > self._logged_level and lost_for_s >= wait_s:
+        level = logging.ERROR if now_s - self._started_s >= BOOT_S else logging.WARNING
+        if level > self._logged_level and now_s - self._lost_s >= wait_s:
             self._logged_level = level
             what = "lost the majority" if self._had_majority else "has found no majority"
             log.log(level, f"this node {what} of the nodes: it can neither grant nor renew leases")

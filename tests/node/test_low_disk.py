@@ -99,3 +99,11 @@ def test_waiting_for_other_hosts_to_boot_is_no_error_at_first(caplog):
     for now_s in (0, 6, 60, 130, 200):
         health.note_majority(False, now_s)
     assert [record.levelname for record in caplog.records] == ["WARNING", "ERROR"]
+
+
+def test_a_short_loss_of_the_majority_is_an_error_only_after_the_boot(caplog):
+    health = HealthLog()
+    for start_s, level in ((1000, "WARNING"), (1200, "ERROR")):
+        for after_s, quorum in ((0, True), (1, False), (3, False)):
+            health.note_majority(quorum, start_s + after_s)
+        assert caplog.records[-1].levelname == level

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from coord.agent.process.server_log import RELAY_VARIABLE
+
 pytestmark = pytest.mark.slow
 
 LOGS = """
@@ -28,7 +30,7 @@ from coord.agent.process import guardian
 
 guardian.FLUSH_S = 30
 running = guardian.Guardian(socket.socketpair()[0], None)
-os.waitpid(running.spawn(sys.argv[1:], {}, guarded=False, main=True), 0)
+os.waitpid(running.spawn(sys.argv[2:], {sys.argv[1]: "1"}, guarded=False, main=True), 0)
 running.flush()
 """
 SERVER = [
@@ -62,15 +64,14 @@ def test_every_line_of_a_message_has_its_priority(tmp_path):
     assert run(tmp_path, "-c", LOGS, is_journal=False) == plain
 
 
-@pytest.mark.parametrize("name", ["postgres", "other"])
+@pytest.mark.parametrize("name", [RELAY_VARIABLE, "other"])
 def test_only_the_lines_of_a_database_get_priorities_and_none_is_lost(tmp_path, name):
     lines = SERVER * 500
     (tmp_path / "lines").write_text("\n".join(text for _, text in lines))
-    (tmp_path / name).symlink_to("/bin/sh")
-    found = run(tmp_path, "-c", GUARDIAN, tmp_path / name, "-c", f"cat {tmp_path}/lines >&2")
+    found = run(tmp_path, "-c", GUARDIAN, name, "sh", "-c", f"cat {tmp_path}/lines >&2")
     assert found == [text if name == "other" else f"<{level}>{text}" for level, text in lines]
 
 
 def test_a_missing_server_is_an_error(tmp_path):
-    [line] = run(tmp_path, "-c", GUARDIAN, tmp_path / "postgres")
+    [line] = run(tmp_path, "-c", GUARDIAN, RELAY_VARIABLE, tmp_path / "postgres")
     assert line.startswith("<3>coord-agent: cannot run")

@@ -15,6 +15,7 @@ from coord.agent.member.session import GroupSession
 from coord.agent.member.tasks import BackgroundTasks, error_message
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
+from coord.agent.process.server_log import RELAY_VARIABLE
 from coord.agent.settings import StopMode
 from coord.agent.supervisor.actions import Apply, Grant, RoleChange
 from coord.agent.supervisor.machine import Hang, Supervisor
@@ -25,6 +26,7 @@ from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.warnings import StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, MemberMs
+from coord.system import journal
 
 log = logging.getLogger("coord.agent")
 
@@ -181,6 +183,8 @@ class ProgramRunner:
             ENDPOINTS_VARIABLE: ",".join(settings.member.endpoints),
             WITNESS_VARIABLE: str(settings.socket),
         }
+        if journal.IN_USE and isinstance(self._driver, DatabaseDriver):
+            environment[RELAY_VARIABLE] = "1"
         stop = (settings.program.stop_signal, settings.program.stop_timeout_ms)
         command = self._driver.command(context)
         log.info("starting the program as %s", context.role)

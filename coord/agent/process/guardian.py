@@ -76,7 +76,7 @@ from coord.agent.process.linux import (
     set_process_name,
     signal_group,
 )
-from coord.agent.process.server_log import ServerLog, needs_relay
+from coord.agent.process.server_log import RELAY_VARIABLE, ServerLog
 from coord.system import journal, steady_ns
 from coord.system.host_clock import read_host_clock
 from coord.system.logqueue import Output, stderr, stdout
@@ -230,7 +230,7 @@ class Guardian:
     log = staticmethod(log)
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
-        errors = self._server_log.descriptor() if main and needs_relay(argv) else 2
+        errors = self._server_log.descriptor() if RELAY_VARIABLE in env else 2
         if pid := fork():
             return pid
         own_errors = 2

@@ -18,7 +18,8 @@ from typing import Final
 from coord.system import journal
 from coord.system.logqueue import LINE_MAX
 
-_SERVERS: Final = ("postgres", "mariadbd", "mysqld")
+RELAY_VARIABLE: Final = "COORD_RELAY_LOG"
+"""With this in a program's environment, the agent asks for the relay. Older guardians ignore it."""
 _LEVEL: Final = re.compile(rb"\b([A-Z]+[1-5]?):  |\[(Note|System|Warning|ERROR)\] ")
 _LEVEL_WITHIN: Final = 400
 """Bytes from the start of a line."""
@@ -31,12 +32,6 @@ _LEVELS: Final = {
 _CONTINUATIONS: Final = (b"DETAIL", b"HINT", b"QUERY", b"CONTEXT", b"LOCATION", b"STATEMENT")
 _PRIMARY_AWAY: Final = re.compile(rb"(?i)error (re)?connecting to|packet from server.*: Lost conn")
 """A standby of MariaDB or MySQL reports these whenever the primary stops, or starts after it."""
-
-
-def needs_relay(argv: list[str]) -> bool:
-    if argv[0] == "setpriv" and "--" in argv[:-1]:
-        argv = argv[argv.index("--") + 1 :]
-    return journal.IN_USE and os.path.basename(argv[0]) in _SERVERS
 
 
 def with_levels(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
