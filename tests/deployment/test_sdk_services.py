@@ -46,6 +46,8 @@ class Site:
         guide = (ROOT / "docs/how-to/install.md").read_text()
         block = re.search(r"(?s)### A program that uses an SDK.*?```sh\n(.*?)```", guide)[1]
         block = block.replace("--sdk", f"{flag} {self.HOSTS}")
+        if not flag:  # The hosts' own python3 is only imitated.
+            block = block.replace("python3", f"{BIN}/python3")
         subprocess.run(["sh", "-ec", block], cwd=self.directory, check=True)
         separate(self.directory, self.port)
         return self.folder / "billing.py"
@@ -125,7 +127,9 @@ def test_a_go_program_passes_a_drill_and_an_update_to_200_mb(site):
 
 
 @pytest.mark.parametrize(
-    "fault", [f"raise OSError('no ledger')\n{WORK}", f"{WORK}    raise OSError('no ledger')\n"]
+    "fault",
+    [f"raise OSError('no ledger')\n{WORK}", f"{WORK}    raise OSError('no ledger')\n"],
+    ids=["at the start", "in the work"],
 )
 def test_a_broken_version_does_not_reach_the_primary(site, fault):
     script = site.add_from_guide()
