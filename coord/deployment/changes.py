@@ -54,10 +54,8 @@ class HostChanges:
         self.plan.masks = []
 
     def create_users(self) -> None:
-        options = ("--system", "--user-group", "--shell", "/usr/sbin/nologin")
-        home = ("--create-home", "--skel", "/nonexistent", "--key", "HOME_MODE=0700")
         for user in self.plan.users:
-            self._run("useradd", *options, *home, "--home-dir", f"/var/lib/{user}", "--", user)
+            self._connection.call("create_user", user)
         self.plan.users = []
 
     def install_coord(self) -> None:

@@ -6,12 +6,16 @@ from typing import Final
 
 CLUSTER_FILE: Final = "cluster.toml"
 DEPLOY_FILE: Final = "deploy.toml"
+REPLACING_FILE: Final = ".replacing"
+"""Has the arguments of a `replace-host` whose deployment is not complete."""
 CERTS: Final = "certs"
 AGENT_FILE: Final = "agent.toml"
 ROUTER_FILE: Final = "router.env"
 READ_ROUTER_FILE: Final = "read-router.env"
 ROUTER_KEYS: Final = {"router": ROUTER_FILE, "read_router": READ_ROUTER_FILE}
 """The keys of a service in deploy.toml that put these files to use."""
+LAST_PRIMARY_FILE: Final = ".last-primary"
+"""In the folder of a database whose data have outlasted its removal."""
 HOSTS: Final = "hosts"
 """In a service's folder: has a folder for each host."""
 DROP_INS: Final = {"agent": "agent.d", "router": "router.d"}

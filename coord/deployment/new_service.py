@@ -29,6 +29,7 @@ from coord.deployment.layout import (
 )
 from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
+from coord.deployment.removal import kept_secrets
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
@@ -63,7 +64,13 @@ def add_service(
             agent, *_ = load(directory).units(service.name, "agent").values()
         except ConfigError as error:
             raise ConfigError(f"{service.name} was not added: {error.message}") from None
-    return addresses, list(_warnings(service, addresses, agent))
+    warnings = list(_warnings(service, addresses, agent))
+    if kept_secrets(directory, service.name, service.database, {}):
+        warnings.append(
+            f"{service.name} was removed earlier, and continues with its passwords and with any "
+            f"data that its hosts have kept"
+        )
+    return addresses, warnings
 
 
 @contextmanager
@@ -165,6 +172,7 @@ def _write_folder(
     endpoints = [node.api for node in config.nodes]
     if secrets := texts.secret_files(service):
         edits.create(folder / ".gitignore", texts.IGNORED_SECRETS)
+        secrets |= kept_secrets(directory, service.name, service.database, secrets)
     for name, text in secrets.items():
         edits.create(folder / name, text, secret=True)
     edits.create(folder / DROP_INS["agent"] / "service.conf", texts.agent_drop_in(service))

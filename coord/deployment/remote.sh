@@ -80,7 +80,11 @@ survey() {
       text) [[ ! -f $2 ]] || fact text "$2" "$(<"$2")" ;;
       package) fact package "$2" "$(dpkg-query -W -f '${db:Status-Status}' -- "$2" 2>/dev/null)" ;;
       program) fact program "$2" "$(type -P -- "$2" || true)" ;;
-      user) fact user "$2" "$(getent passwd -- "$2" || true)" ;;
+      user)
+        # A service's user is complete only with its home, which is deleted with the data.
+        name=$(getent passwd -- "$2" || true)
+        [[ $name == coord-*":/var/lib/$2:"* && ! -d /var/lib/$2 ]] || fact user "$2" "$name"
+        ;;
     esac
     answered["$1 $2"]=yes
     shift 2
@@ -176,6 +180,12 @@ install_packages() {
   [[ " $* " != *' libbpf1 '* ]] || systemctl daemon-reexec
 }
 
+create_user() {
+  getent passwd -- "$1" ||
+    useradd --system --user-group --shell /usr/sbin/nologin --home-dir "/var/lib/$1" -- "$1"
+  [[ -d /var/lib/$1 ]] || install -d -m 0700 -o "$1" -g "$(id -g -- "$1")" "/var/lib/$1"
+}
+
 # Replaces a file of $state, or removes it if the text is empty.
 record() {
   [[ -d $state/files ]] || install -d -m 0700 "$state" "$state/pending" "$state/files"
@@ -266,12 +276,14 @@ forget() {
   rm -f "$state/files/$1" "$state/pending/$1"
 }
 
-# Deletes folders, but nothing that is mounted below them.
+# Deletes folders, but nothing that is mounted below them. One at a place that the operator has
+# chosen is only emptied, because the service's user may not be able to create it again.
 delete() {
   local path
   for path; do
     [[ ! -d $path ]] || find "$path/" -xdev -mindepth 1 ! -type d -delete
-    find "$path" -xdev -type d -empty -delete || true
+    find "$path/" -xdev -mindepth 1 -type d -empty -delete || true
+    [[ $path != /var/lib/coord* ]] || rmdir "$path" || true
   done
 }
 

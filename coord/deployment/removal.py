@@ -1,7 +1,6 @@
 """Takes a service out of a cluster's directory."""
 
 import re
-from itertools import count
 from pathlib import Path
 
 import tomlkit
@@ -10,20 +9,59 @@ from tomlkit.items import AoT
 from coord.config.load import read_text
 from coord.deployment.directory import load
 from coord.deployment.edits import all_or_nothing
-from coord.deployment.layout import CERTS, CLUSTER_FILE, DEPLOY_FILE, ServicePaths
+from coord.deployment.layout import (
+    AGENT_FILE,
+    CERTS,
+    CLUSTER_FILE,
+    DEPLOY_FILE,
+    LAST_PRIMARY_FILE,
+    ServicePaths,
+)
 from coord.errors import ConfigError
 
 REMOVED = "removed"
+UNDEPLOYED = "undeployed"
+"""An empty file in a removed service's folder, until the removal is deployed."""
+SCRAM_SECRET = re.compile(r"""SCRAM-SHA-256\$[^"']+""")
+
+
+def last_removal(directory: Path, name: str) -> Path | None:
+    """The folder that keeps the service's files."""
+    folders = (directory / REMOVED).glob("*")
+    own = (one for one in folders if re.fullmatch(rf"{re.escape(name)}-[0-9]+", one.name))
+    return max(own, key=_number, default=None)
+
+
+def _number(folder: Path | None) -> int:
+    return int(folder.name.rpartition("-")[2]) if folder else 0
+
+
+def kept_secrets(directory: Path, name: str, kind: str, new: dict[str, str]) -> dict[str, str]:
+    """What replaces the `new` files of a database, if its data have outlasted a removal."""
+    if not (kept := last_removal(directory, name)):
+        return {}
+    folder = kept / ServicePaths(name).source
+    same_kind = any(f"[{kind}]" in read_text(path) for path in folder.rglob(AGENT_FILE))
+    if not same_kind or not (folder / LAST_PRIMARY_FILE).exists():
+        return {}
+    old = {
+        file: read_text(folder / file)
+        for file in (*new, LAST_PRIMARY_FILE)
+        if (folder / file).exists()
+    }
+    if "users.txt" in new and (secret := SCRAM_SECRET.search(old.get("first.sql", ""))):
+        old.setdefault("users.txt", SCRAM_SECRET.sub(secret[0], new["users.txt"]))
+    return old
 
 
 def remove_service(directory: Path, name: str) -> Path:
     """Returns the folder that keeps its files, whose passwords its data still need."""
     paths = ServicePaths(name)
-    folders = (directory / REMOVED / f"{name}-{number}" for number in count(1))
-    kept = next(folder for folder in folders if not folder.exists())
+    kept = directory / REMOVED / f"{name}-{_number(last_removal(directory, name)) + 1}"
     with all_or_nothing() as edits:
         edits.folder(kept, 0o700)
         edits.create(kept / ".gitignore", "*\n")
+        edits.create(kept / UNDEPLOYED, "")
         for file, keys in ((DEPLOY_FILE, ["service"]), (CLUSTER_FILE, ["group", "access"])):
             edits.create(kept / file, (directory / file).read_text("utf-8"))
             for key in keys:

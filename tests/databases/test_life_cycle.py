@@ -21,7 +21,7 @@ from coord.deployment.edits import all_or_nothing
 from coord.deployment.rollout import steps
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
-from tests.support.directories import coordctl, edit, released_directory, tolerate_delays
+from tests.support.directories import BIN, coordctl, edit, released_directory, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 from tools import polling
 from tools.harness.databases import SQL_ERRORS, wait_for
@@ -45,25 +45,42 @@ class Site:
         self.directory = cluster.dir / "shop"
         self.servers = {"n1": cluster.a, "n2": cluster.b}
 
-    def deploy(self, *, released=False):
+    def deploy(self, *, released=False, one_node=False):
         cluster = self.cluster
         options = f"--database {cluster.database} --host n1 --host n2 --port 9"
         if released:
             released_directory(cluster.dir, ADDRESSES, options)
+        elif one_node:
+            coordctl(cluster.dir, "init shop 127.0.0.1")
+            self.run(f"service add orders {options.replace('n2', 'n2=127.0.0.2')}")
         else:
             coordctl(cluster.dir, f"init shop {ADDRESSES}")
             self.run(f"service add orders {options}")
         tolerate_delays(self.directory)
         separate(self.directory, self.first_port)
+        self.separate_servers()
+        self.output = self.run("deploy")
+        self.sql("CREATE TABLE t (n int PRIMARY KEY)", tls=not released)
+        self.sql("INSERT INTO t VALUES (1)", tls=not released)
+
+    def separate_servers(self):
+        cluster = self.cluster
         for name, server in self.servers.items():
             file = self.directory / f"services/orders/hosts/{name}/agent.toml"
             edit(file, ':9"', f':{server.port}"')
             edit(file, '/data"', f'/data-{server.port}"')
             if cluster.database == "mysql":
                 edit(file, "[mysql]", f'[mysql]\nprograms = "{cluster.bin}"')
-        self.output = self.run("deploy")
-        self.sql("CREATE TABLE t (n int PRIMARY KEY)", tls=not released)
-        self.sql("INSERT INTO t VALUES (1)", tls=not released)
+
+    def add_again(self):
+        self.run(
+            f"service add orders --database {self.cluster.database} --host n1 --host n2 --port 9"
+        )
+        separate(self.directory / "services", self.first_port)
+        self.separate_servers()
+        for file in self.directory.rglob("agent.toml"):  # No member serves alone then.
+            file.write_text(file.read_text().replace('nous = "on"', 'nous = "strict"'))
+        self.run("deploy")
 
     def run(self, line, code=0):
         print(f"$ coordctl {line}")
@@ -264,7 +281,11 @@ def test_a_lost_host_is_replaced_at_another_address(site):
     text = re.search(r"postgresql://\S+", site.output)[0]
     wait_for(lambda: psycopg.connect(text, password=site.secret())).close()
     site.hosts.add("n2", "127.0.0.4")
-    site.eventually("replace-host n2 127.0.0.4")
+    site.hosts.cut_at("check")  # The new node runs by then.
+    wait_for(lambda: "no connection" in site.run("replace-host n2 127.0.0.4", 1), timeout=300)
+    site.hosts.filter_input("")
+    site.run("replace-host n2 127.0.0.4")
+    assert "still runs" in site.run("replace-host n2 127.0.0.4", 1)
     assert not re.search(r"127\.0\.0\.2|member_lost", site.run("status -o json"))
     site.assert_replicates()
 
@@ -313,6 +334,27 @@ def test_data_outlast_an_uninstall_and_are_deleted_only_on_request(site):
         password in (site.directory / "removed/orders-1/services/orders/app-password").read_text()
     )
     assert "Nothing to change." in site.run("deploy")
+    site.add_again()
+    assert site.secret() != password
+    site.sql("CREATE TABLE t (n int)")
+
+
+def test_a_removal_is_repeated_after_a_cut_and_the_service_returns_with_its_data(site):
+    site.deploy(one_node=True)
+    if site.run("role orders").strip() == "n1":  # The host that starts first must lack a commit.
+        site.eventually("switchover orders")
+    site.hosts.systemctl("n1", "stop", "coord-agent@orders.service")
+    site.sql("CREATE TABLE late AS SELECT 7 AS n")
+    for function in ("forget", "place"):
+        site.hosts.cut_at(function)
+        assert "Run the same command again" in site.run("service remove orders --yes", 1)
+    site.hosts.filter_input("")
+    site.run("service remove orders --yes")
+    assert "orders" not in site.hosts.path("n1", "/etc/coord/cluster.toml").read_text()
+    assert "orders" not in site.run("group list")
+    site.add_again()
+    assert site.sql("SELECT n FROM late") == [7]
+    site.assert_replicates()
 
 
 def guide(page, language="sh"):
@@ -350,6 +392,63 @@ def test_the_administration_guide_works(site):
     site.shell(commands.replace("restore", "restore --yes"))
     site.assert_replicates()
     assert site.sql("SELECT count(*) FROM v") == [2]
+
+
+def test_an_interrupted_statement_or_restore_does_not_take_effect_later(site):
+    site.deploy(one_node=True)
+    postgres = site.cluster.database == "postgres"
+    slow = "pg_sleep(987) IS NOT NULL" if postgres else "BENCHMARK(9876543210, SHA2(n, 512)) >= 0"
+    sessions = (
+        "query FROM pg_stat_activity WHERE datid > 0"
+        if postgres
+        else "info FROM information_schema.processlist"
+    )
+
+    def is_running():
+        return "987" in coordctl(site.directory, f"service sql orders 'SELECT {sessions}'")
+
+    def interrupt(line, number, typed=""):
+        process = subprocess.Popen(
+            ["env", "--default-signal", f"PATH={BIN}:{os.environ['PATH']}", *shlex.split(line)],
+            cwd=site.directory,
+            start_new_session=True,
+            text=True,
+            **dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE),
+        )
+        print(typed, file=process.stdin, flush=True)
+        polling.wait_for(is_running, interval_s=1, timeout_s=90)
+        os.killpg(process.pid, number)
+        print(said := process.communicate(timeout=60)[1])
+        if number == signal.SIGKILL:
+            wait_for(lambda: not is_running())
+        else:
+            assert "was stopped; the server runs none of its statements" in said
+            assert not is_running()
+
+    script = f"DELETE FROM t WHERE {slow}; DROP TABLE t;"
+    for number in (signal.SIGINT, signal.SIGKILL):
+        interrupt(f"coordctl service sql orders '{script}'", number)
+    interrupt("script -qec 'coordctl service sql orders' /dev/null", signal.SIGKILL, script)
+    assert site.sql("SELECT n FROM t") == [1]
+
+    site.run("service backup orders monday.dump")
+    site.hosts.cut_at("restore")
+    assert "has not begun" in site.run("service restore orders monday.dump --yes --discard", 1)
+    site.hosts.filter_input("")
+    assert site.sql("SELECT n FROM t") == [1]
+    if postgres:
+        site.sql(
+            f"CREATE MATERIALIZED VIEW v987 AS SELECT {slow} WHERE current_database() <> 'orders'"
+        )
+        site.run("service backup orders slow.dump")
+    else:
+        text = (site.directory / "monday.dump").read_text()
+        (site.directory / "slow.dump").write_text(text.replace("-- Dump c", f"{script}\n-- Dump c"))
+    interrupt("coordctl service restore orders slow.dump --yes --discard", signal.SIGINT)
+    if postgres:
+        assert not site.sql("SELECT 1 FROM pg_database WHERE datname ~ 'restore'")
+    site.run("service restore orders monday.dump --yes")
+    site.assert_replicates()
 
 
 @contextmanager

@@ -5,14 +5,19 @@ from unittest.mock import Mock
 import pytest
 
 from coord.deployment.rollout import databases
+from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.ssh import HostError
 from coord.errors import Unavailable
 
 
 class Gate(Mock):
-    def wait(self, problems):
+    def wait(self, problems, timeout_s=0):
         while list(problems()):
-            pass
+            if timeout_s:
+                raise NotHealthy("timeout")
+
+    def group(self, name):
+        return Mock(members=[])
 
 
 def back_up(monkeypatch, *primaries):
@@ -36,3 +41,11 @@ def test_it_begins_again_on_the_successor(monkeypatch):
 def test_another_failure_is_reported_at_once(monkeypatch, can_log_in):
     with pytest.raises(HostError, match="cut"):
         back_up(monkeypatch, failing(can_log_in, can_log_in))
+
+
+def test_after_a_broken_connection_it_begins_again_only_if_the_primary_has_moved(monkeypatch):
+    former, successor = failing(True, False, True, False), Mock()
+    former.is_connected = False
+    with pytest.raises(HostError, match="cut"):
+        back_up(monkeypatch, former, former)
+    assert back_up(monkeypatch, former, successor, successor, successor) is successor

@@ -477,3 +477,18 @@ def test_removing_the_only_service_leaves_the_files_as_without_it(tmp_path, newl
     remove_service(shop, "web")
     assert (cluster.read_text(), hosts.read_text()) == expected
     coordctl(shop, "service add web -- true")
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+def test_a_database_that_is_added_again_has_the_passwords_of_its_data(tmp_path, deleted):
+    coordctl(tmp_path, "init shop 192.0.2.11")
+    shop, names = tmp_path / "shop", ("password", "app-password", "first.sql")
+    coordctl(shop, "service add db --database postgres")
+    if not deleted:
+        (shop / "services/db/.last-primary").write_text("n1 3")
+    kept = remove_service(shop, "db")
+    output = coordctl(shop, "service add db --database postgres --router 6432 --pool-transactions")
+    old, new = ({(top / "services/db" / n).read_text() for n in names} for top in (kept, shop))
+    assert old & new == (set() if deleted else old)
+    assert ("removed earlier" in output) != deleted
+    assert (shop / "services/db/users.txt").read_text().split('"')[3] in "".join(new)

@@ -32,6 +32,7 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
     from coord.config import load
     from coord.deployment.changes import read_wheels
     from coord.deployment.edits import all_or_nothing
+    from coord.deployment.layout import REPLACING_FILE
     from coord.deployment.new_host import parse_host
     from coord.deployment.replacement import move_host
     from coord.deployment.rollout.session import deploy_hosts, plan_hosts
@@ -39,21 +40,27 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
 
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
     (old,) = select_hosts(deployment := site.load(), [name])
+    record, arguments = site.directory / REPLACING_FILE, f"{name} {address}\n"
+    continues = record.exists() and record.read_text() == arguments
     with closing(site.gate()) as gate:
         gate.begin(())
-        node, alive = gate.node(name), gate.running_on(old)
-        refuse([f"{name} still runs {one}; turn that machine off" for one in alive])
+        node = gate.node(name)
+        alive = [f"{name} still runs {one}; turn that machine off" for one in gate.running_on(old)]
+        refuse([] if continues else alive)
         refuse([] if gate.status else [gate.why_unknown])
         with all_or_nothing() as edits:
             if address:
                 move_host(edits, deployment, old, parse_host(address, name))
             surveys, changes = plan_hosts(site, (), {})
             site.refuse_if_outdated(surveys)
-            if node and not any(host.name == name and host.plan.new_node for host in changes):
+            if is_new := any(host.name == name and host.plan.new_node for host in changes):
+                refuse(alive)
+            elif node and not continues:
                 refuse(
                     [f"{name} already has a node's files; to go on with it, run: coordctl deploy"]
                 )
-        if node:
+            record.write_text(arguments)
+        if node and is_new:
             new = load(deployment.config_path).node(name)
             request = AddNodeRequest(
                 name=name, replace=True, peer=new.peer, api=new.api, http=new.http

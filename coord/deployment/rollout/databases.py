@@ -17,7 +17,7 @@ from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.git import IGNORED
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import Host, Unit
-from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts
 from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
@@ -27,6 +27,8 @@ from coord.errors import ConfigError, NotFound, Unavailable
 from coord.system import SystemRandomSource
 
 BACKUP_RETRIES = 3
+ELECTION_S = 10.0
+"""A lost host may also have had the nodes' leader."""
 REPLAY_S = 3.0
 """Until the standbys have reported that they still follow."""
 
@@ -52,12 +54,32 @@ def back_up(site: Site, service: str, name: str, file: Path) -> Database:
         except HostError as error:
             if not was_primary or database.is_primary():
                 raise
+            if not database.is_connected and _keeps_primary(site, service):
+                raise
             site.console.log(f"{error.message}\nbeginning again when {service} has a primary")
             database = _wait_for_primary(site, service, name)
         else:
             return database
     database.save(file)
     return database
+
+
+def _keeps_primary(site: Site, service: str) -> bool:
+    """After the connection to the primary has ended: whether its host outlasts its lease."""
+
+    def problems() -> Iterator[str]:
+        with suppress(Unavailable):
+            if not open_database(site, service, lock=False).is_connected:
+                yield f"to see whether the primary of {service} has failed"
+
+    with closing(site.gate()) as gate:
+        gate.look()
+        leases_s = [one.lease.ToMilliseconds() / 1000 for one in gate.group(service).members]
+        try:
+            gate.wait(problems, timeout_s=2 * max(leases_s, default=0) + ELECTION_S)
+        except NotHealthy:
+            return True
+    return False
 
 
 def _wait_for_primary(site: Site, service: str, name: str) -> Database:

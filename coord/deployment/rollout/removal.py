@@ -12,6 +12,7 @@ from coord.deployment.edits import toml
 from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import check_cluster
+from coord.deployment.rollout import last_primary
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.session import deploy_hosts
 from coord.deployment.rollout.site import Site, refuse
@@ -19,32 +20,68 @@ from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, unit_named
 from coord.errors import NotFound, Unavailable
 
 Placed = tuple[Host, Unit]
+STOPPED = "The removal has begun, but is not complete. Run the same command again to finish it."
 
 
 def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> list[str]:
     """Returns the lines of its result. Each step can be repeated."""
     surveys = _survey(site, list(site.load().hosts))
     units = [one for one in _units(surveys) if one[1].kind != "node" and _service(one[1]) == name]
-    if not units and (site.directory / removal.REMOVED / f"{name}-1").exists():
-        return [f"Nothing to change: {name} is already removed."]
-    if not units:
-        raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
-    with closing(site.gate()) as gate:
-        if deployed:
-            gate.begin(())
-            if not gate.status:
-                raise Unavailable(f"nothing was changed, because {gate.why_unknown}")
-        _confirm(site, f"Stop and remove {name}", surveys, units, delete_data=delete_data, yes=yes)
-        lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
-        if gate.group(name).name:
-            request = admin_pb2.DeleteGroupRequest(name=name)
-            with suppress(NotFound):
-                gate.client().call(request, admin_pb2.DeleteGroupResponse)
-    kept = removal.remove_service(site.directory, name).relative_to(site.directory)
+    kept, lines = removal.last_removal(site.directory, name), []
+    if not units and kept and not (kept / removal.UNDEPLOYED).exists():
+        if delete_data:
+            lines = [f"Any data that were kept then are still in {ServicePaths(name).home}."]
+        return [f"Nothing to change: {name} is already removed.", *lines]
+    if units:
+        with closing(site.gate()) as gate:
+            if deployed:
+                gate.begin(())
+                if not gate.status:
+                    raise Unavailable(f"nothing was changed, because {gate.why_unknown}")
+            action = f"Stop and remove {name}"
+            _confirm(site, action, surveys, units, delete_data=delete_data, yes=yes)
+            with site.console.warn_if_stopped(STOPPED):
+                lines = _remove_from_cluster(
+                    site, name, surveys, units, gate, delete_data=delete_data
+                )
+                kept = removal.remove_service(site.directory, name)
+    if not kept:
+        raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
     if deployed:
-        deploy_hosts(site, yes=yes)
+        with site.console.warn_if_stopped(STOPPED):
+            deploy_hosts(site, yes=yes)
+    (kept / removal.UNDEPLOYED).unlink()
+    kept = kept.relative_to(site.directory)
     return [*lines, f"Removed {name}. Its files and passwords are in {kept}/, which git ignores."]
+
+
+def _remove_from_cluster(
+    site: Site,
+    name: str,
+    surveys: dict[Host, Survey],
+    units: list[Placed],
+    gate: HealthGate,
+    *,
+    delete_data: bool,
+) -> list[str]:
+    keeps_database = gate.status and not delete_data and any(unit.database for _, unit in units)
+    if keeps_database:
+        last_primary.remember(site.directory, name, gate)
+    lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+    if delete_data:
+        last_primary.forget(site.directory, name)
+    if keeps_database and last_primary.needs_group(site.directory, name, gate):
+        lines.append(
+            f"{name} had no primary, so its group stays and records which data are the newest. If "
+            f"you will not add it again, run: coordctl group delete {name}"
+        )
+    elif gate.group(name).name:
+        with suppress(NotFound):
+            gate.client().call(
+                admin_pb2.DeleteGroupRequest(name=name), admin_pb2.DeleteGroupResponse
+            )
+    return lines
 
 
 def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bool) -> list[str]:
@@ -76,9 +113,10 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
             delete_data=delete_data,
             yes=yes,
         )
-        lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
-    for host in hosts:
-        site.connect(host).call("uninstall")
+        with site.console.warn_if_stopped(STOPPED):
+            lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+            for host in hosts:
+                site.connect(host).call("uninstall")
     return [*lines, f"Removed coord from {', '.join(host.name for host in hosts)}."]
 
 

@@ -11,7 +11,7 @@ from coord.deployment.changes import HostChanges
 from coord.deployment.database_defaults import missing_options
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.git import exposed_secrets
-from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE
+from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE, REPLACING_FILE
 from coord.deployment.model import Host
 from coord.deployment.plan import plan_host
 from coord.deployment.ports import blocked_ports
@@ -20,6 +20,7 @@ from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.last_primary import first_members, forget_started
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.ssh import HostError
@@ -107,11 +108,18 @@ def deploy_hosts(
             console.say("")
             try:
                 with console.warn_if_stopped(STOPPED):
-                    Rollout(site.cluster, console, changes, gate, yes=yes).run()
+                    Rollout(site.cluster, console, changes, gate, yes=yes).run(
+                        first_members(site.directory)
+                    )
             except CoordError as error:  # Other codes promise that nothing has changed.
                 _try_ports_again(site, surveys, plan["notes"])
                 raise CoordError(error.message, next="coordctl deploy") from None
             _try_ports_again(site, surveys, plan["notes"])
+        if not dry_run:
+            forget_started(site.directory, gate)
+        if not (dry_run or names):
+            with suppress(OSError):
+                (site.directory / REPLACING_FILE).unlink()
         result = "The hosts match the directory." if needed else "Nothing to change."
         console.show_success("Dry run, nothing changed." if dry_run and needed else result)
     return {"dry_run": dry_run, "changed": needed and not dry_run, **plan}

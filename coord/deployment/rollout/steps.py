@@ -9,9 +9,11 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.diff import Action as ConfigAction
 from coord.core.warnings import ReplicationCode
 from coord.deployment.changes import HostChanges
+from coord.deployment.layout import LAST_PRIMARY_FILE
 from coord.deployment.plan import Action, Step
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.interfaces import Cluster, Console
+from coord.deployment.rollout.last_primary import has_lineage
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, Rejected, Unavailable
 from coord.system.clock import monotonic_s, sleep
@@ -51,8 +53,8 @@ class Rollout:
         self._yes = yes
         self._tasks = [Task(host, step) for host in hosts for step in host.plan.steps]
 
-    def run(self) -> None:
-        """Raises CoordError at the first failure."""
+    def run(self, first_members: dict[str, str] | None = None) -> None:
+        """Raises CoordError at the first failure. See last_primary.py for `first_members`."""
         # Where nothing runs yet, an installation can interrupt nothing.
         idle = [host for host in self._hosts if not any(step.running for step in host.plan.steps)]
         with ThreadPoolExecutor() as pool:
@@ -65,9 +67,8 @@ class Rollout:
         if any(one.action is ConfigAction.APPLY for one in self._cluster.compare_settings()):
             self._cluster.apply_settings()
         for service in dict.fromkeys(task.step.unit.instance for task in self._needed("agent")):
-            self._deploy_agents(
-                [t for t in self._needed("agent") if t.step.unit.instance == service]
-            )
+            tasks = [t for t in self._needed("agent") if t.step.unit.instance == service]
+            self._deploy_agents(tasks, (first_members or {}).get(service, ""))
         for task in sorted(self._needed("router"), key=lambda task: task.step.running):
             self._gate.wait()
             self._apply(task)
@@ -274,7 +275,7 @@ class Rollout:
 
     # ---- agents ----
 
-    def _deploy_agents(self, tasks: list[Task]) -> None:
+    def _deploy_agents(self, tasks: list[Task], first: str) -> None:
         """Members with a problem come first, and the primary last. A group that does not serve is
         checked only when all have had their turn, because its primary may need a standby."""
         gate = self._gate
@@ -283,8 +284,13 @@ class Rollout:
         reloaded = self._repair_logins(tasks)
         tasks.sort(key=lambda task: (not self._has_problem(task.step), self._owns(task.step)))
         starts = any(not task.step.running for task in tasks)
+        returns = bool(first) and not has_lineage(gate, tasks[0].step.unit.group)
+        if returns:
+            tasks.sort(key=lambda task: task.step.unit.member != first)
         for task in tasks:
             step = task.step
+            if returns and step.unit.member != first:
+                self._await_lineage(step.unit.group, first, tasks)
             if step.verb == "restart":
                 self._prepare_restart(task)
             else:
@@ -314,6 +320,15 @@ class Rollout:
         for host, step in tasks:
             host.finish(step)
         self._await_successors(groups)
+
+    def _await_lineage(self, group: str, first: str, tasks: list[Task]) -> None:
+        problem = f"{first} has the newest data of {group}, and must become its primary first"
+        if not (own := [task for task in tasks if task.step.unit.member == first]):
+            raise NotHealthy(
+                f"{problem}. Deploy it there too, or give up those data by deleting "
+                f"services/{group}/{LAST_PRIMARY_FILE}"
+            )
+        self._watch(own, also=lambda: [] if has_lineage(self._gate, group) else [problem])
 
     def _repair_logins(self, tasks: list[Task]) -> list[Task]:
         """Agents that cannot log in get their files at once, because no standby could pass the

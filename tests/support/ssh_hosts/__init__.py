@@ -72,6 +72,11 @@ class Hosts:
         """What later connections send passes through this shell command."""
         (self.folder / "filter").write_text(command)
 
+    def cut_at(self, word):
+        """Later connections break in the first request that has this argument."""
+        copy = rf"syswrite STDOUT, $_ while sysread(STDIN, $_, 1e6) && !/(^|\0){word}\0/"
+        self.filter_input(f"exec perl -e '{copy}'")
+
     def path(self, host, path):
         return Path(f"/proc/{self.holders[host].pid}/root{path}")
 
