@@ -339,13 +339,17 @@ take() {
     close STDOUT or die "$!\n"' "$1" "$silence_s"
 }
 
-# Sets $disk to the folder with the most room, and refuses unless that has room for $1 bytes.
+# Sets $disk to the folder with the most room, and refuses unless that has room for $1 bytes. Only a
+# host without disks uses a tmpfs.
 choose_disk() {
-  local folder free most=0 needed=$((($1 >> 20) + 128))
-  for folder in "${disks[@]}" "${@:2}"; do
-    [[ -d $folder && -w $folder && $(stat -f -c %T "$folder") != tmpfs ]] || continue
-    free=$(($(stat -f -c '%a * %S' "$folder") >> 20))
-    ((free <= most)) || most=$free disk=$folder
+  local avoided folder free most=-1 needed=$((($1 >> 20) + 128))
+  for avoided in tmpfs nothing; do
+    for folder in "${disks[@]}" "${@:2}"; do
+      [[ -d $folder && -w $folder && $(stat -f -c %T "$folder") != "$avoided" ]] || continue
+      free=$(($(stat -f -c '%a * %S' "$folder") >> 20))
+      ((free <= most)) || most=$free disk=$folder
+    done
+    ((most < 0)) || break
   done
   ((most >= needed)) || refuse "it needs $needed MiB of free disk space in one of: ${disks[*]} ${*:2}"
 }

@@ -58,7 +58,7 @@ def machine(tmp_path, monkeypatch):
 @pytest.mark.parametrize("sent", [-1, 20, 900, 50_000, 2_000_000])
 @pytest.mark.parametrize("as_stream", [True, False])
 def test_nothing_runs_on_a_part_of_its_input(machine, sent, as_stream):
-    machine.hosts.filter_input(f"stdbuf -o0 head -c {len(SCRIPT) + sent}")
+    machine.hosts.filter_input(f"stdbuf -o0 head -c {len(SCRIPT.encode()) + sent}")
     command, content = ["touch", "/run/begun"], bytes(2_000_000)
 
     def send():
