@@ -16,11 +16,11 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
 from coord.cli.commands.completion import group_argument, parse_group
 from coord.cli.commands.end_wait import confirm_stopped, send_end_wait
-from coord.cli.commands.member import format_members
 from coord.cli.commands.status import TIMEOUT_MS, format_groups
 from coord.cli.options import ChangeOptions, CliSettings, CommandGroup, mutating, parse_duration
 from coord.cli.output.changes import MAX_SLOTS_LISTED, format_owners
 from coord.cli.output.failsafe import format_failsafe_details
+from coord.cli.output.members import format_members
 from coord.cli.output.render import (
     WARN,
     colorize,
