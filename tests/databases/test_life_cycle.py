@@ -157,6 +157,22 @@ def test_a_standby_is_cloned_again(site, state):
     site.assert_replicates()
 
 
+def test_a_database_outlives_the_loss_of_a_majority(site):
+    site.deploy()
+    if site.run("role orders").strip() == "n1":
+        site.eventually("switchover orders")
+    site.hosts.close("n2", "n3")
+    for name in ("n2", "n3"):
+        site.hosts.add(name, f"127.0.0.{name[1]}")
+    line = "restore-cluster --lost n2 --lost n3 --yes"
+    restore = partial(coordctl, site.directory, line, typed="n2 n3")
+    print(output := polling.wait_for(restore, ignoring=AssertionError))
+    assert re.search(r"(?m)^n1 .* \d+ +live\nn2 +\d+ .* - +new host", output)
+    site.run("failover orders --to n1 --yes")
+    site.run("deploy")
+    site.assert_replicates()
+
+
 def test_a_released_directory_catches_up(site):
     site.deploy(released=True)
     superuser = {"user": "coord", "password": site.secret("password")}

@@ -54,7 +54,9 @@ class Source:
     def __str__(self) -> str:
         state = self.state
         facts = f"'{self.identity.id}', raft term {self.raft_term}, log index {state.applied}"
-        if times := [log[-1].at_ms for log in (state.audit, *state.history.values()) if log]:
+        times = [entry.at_ms for entry in state.audit[-1:]]
+        times += [history[-1].at_ms for history in state.history.values() if history]
+        if times:
             facts += f", last event {datetime.fromtimestamp(max(times) // 1000, UTC):%F %T} UTC"
         return f"{self.name} ({facts})"
 
