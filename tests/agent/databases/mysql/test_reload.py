@@ -1,6 +1,6 @@
 """What a new MariaDB or MySQL agent reports before it has taken over its server."""
 
-import os
+import subprocess
 
 import pytest
 
@@ -12,11 +12,11 @@ from tests.support.agent.mysql import mysql
 
 
 @pytest.mark.parametrize("running", [True, False])
-async def test_only_a_stopped_server_starts_out_unfit(tmp_path, monkeypatch, running):
+async def test_only_a_stopped_server_starts_out_unfit(tmp_path, running):
     (tmp_path / INIT_FILE).touch()
-    if running:  # This process stands in for the server.
-        monkeypatch.chdir(tmp_path)
-        (tmp_path / PID_FILE).write_text(str(os.getpid()))
     identity = Identity(group="g", id="a", endpoints=("127.0.0.1:1",))
-    driver = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path) as server:  # noqa: ASYNC220
+        if running:
+            (tmp_path / PID_FILE).write_text(str(server.pid))
+        driver = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
     assert bool(driver.problem) is not running
