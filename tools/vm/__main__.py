@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NoReturn
 
@@ -16,10 +17,11 @@ import click
 
 from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
 from tools.vm import releases
+from tools.vm.container import remove_cgroups
 from tools.vm.image import cached_image
 from tools.vm.layout import LOGS
 from tools.vm.requirements import find_problems
-from tools.vm.steps import SERIES, STEPS, select
+from tools.vm.steps import CONTAINERS_ONLY, SERIES, STEPS, VMS_ONLY, select
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "coord/vm-test"
 EPILOG = "\b\nSteps:\n" + "\n".join(
@@ -36,7 +38,10 @@ EPILOG = "\b\nSteps:\n" + "\n".join(
     type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
     help="Run the steps on the guests of a run with --keep, which prints this directory.",
 )
-def main(steps: tuple[str, ...], rebuild: bool, keep: bool, attach: Path | None) -> None:
+@click.option("--containers", is_flag=True, help="Boot containers instead, as test-hosts does.")
+def main(
+    steps: tuple[str, ...], containers: bool, rebuild: bool, keep: bool, attach: Path | None
+) -> None:
     """Follow the manual on three QEMU guests, and check that at most one primary runs.
 
     Runs all steps, or the named ones and those that they need. Needs root on Debian.
@@ -45,11 +50,18 @@ def main(steps: tuple[str, ...], rebuild: bool, keep: bool, attach: Path | None)
     """
     if attach and (keep or rebuild or not steps or not (attach / "pid").exists()):
         raise click.UsageError("--attach takes the directory that --keep printed, and steps only")
+    possible = tuple(
+        name for name in STEPS if name not in (VMS_ONLY if containers else CONTAINERS_ONLY)
+    )
+    if others := [name for name in steps if name not in possible]:
+        script = "test-vms" if containers else "test-hosts"
+        raise click.UsageError(f"run {', '.join(others)} with scripts/long/{script}")
+    steps = steps or possible
     if (keep or attach) and len(select(steps)) > 1:
         raise click.UsageError("--keep and --attach need steps that run on the same guests")
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    for problem in find_problems():
+    for problem in find_problems(containers=containers):
         _unsupported(problem)
     try:
         namespaces = build_namespace_prefix()
@@ -59,14 +71,19 @@ def main(steps: tuple[str, ...], rebuild: bool, keep: bool, attach: Path | None)
     start_s = time.monotonic()
     if attach:
         _prepare(attach, steps, rebuild=False)
-        enter = ["nsenter", "--net", "--target", (attach / "pid").read_text()]
+        pid = (attach / "pid").read_text()
+        processes = f"--pid=/proc/{pid}/ns/pid_for_children"
+        enter = ["nsenter", "--target", pid, "--net", "--mount", processes, "--wd"]
         code = _run([*enter, *_runner("attach", attach, steps)])
     else:
         shutil.rmtree(LOGS, ignore_errors=True)
         LOGS.mkdir(parents=True)
         for index, series in enumerate(select(steps)):
-            with tempfile.TemporaryDirectory(prefix="coord-vm-") as name:
+            with tempfile.TemporaryDirectory(prefix="coord-vm-") as name, ExitStack() as stack:
                 directory = Path(name)
+                if containers:
+                    (directory / "containers").touch()
+                    stack.callback(remove_cgroups, directory.name)
                 _prepare(directory, series, rebuild=rebuild and index == 0)
                 runner = _runner("keep" if keep else "run", directory, series)
                 if code := _run([*namespaces, *runner], pid_file=directory / "pid"):

@@ -15,8 +15,12 @@ from tools.vm.requirements import debian_release
 PACKAGES = (
     *("linux-image-cloud-amd64", "systemd-sysv", "udev", "dbus", "kmod", "qemu-guest-agent"),
     *("openssh-server", "sudo", "procps", "iproute2", "ca-certificates", "locales", "perl"),
+    *("systemd-container", "libpam-systemd"),
 )
-AVAILABLE = ("python3-venv", "iputils-ping", "iputils-arping", "postgresql", "haproxy", "pgbouncer")
+AVAILABLE = (
+    *("python3-venv", "iputils-ping", "iputils-arping", "needrestart"),
+    *("postgresql", "mariadb-server", "haproxy", "pgbouncer"),
+)
 """Not installed. The guests' apt finds these packages and their dependencies in MIRROR."""
 MIRROR = "/srv/debian"
 FILL_MIRROR = f"""
@@ -56,7 +60,7 @@ apt-get update
 # aiohttp reads the public CAs when it is imported, which takes seconds in an emulated guest.
 sed -i '/END CERT/q' /etc/ssl/certs/ca-certificates.crt
 """
-SIZE = "3G"
+SIZE = "6G"
 
 
 def cached_image(cache: Path) -> Path:

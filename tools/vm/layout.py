@@ -10,6 +10,7 @@ NUMBERS = (1, 2, 3)
 """Guest N is the node nN at 10.0.0.N, as in docs/how-to/install-manually.md."""
 NO_HOST_CLOCK = 3
 """The guest whose RTC stops while it is paused."""
+BRIDGE = "guests"
 WORKSTATION = "10.0.0.254"
 """The bridge's address. It also stands in for the router that the agents ping."""
 VIRTUAL_IP = "10.0.0.100"

@@ -1,4 +1,4 @@
-"""Starts the guests' QEMU processes and their network.
+"""Starts the guests' QEMU processes.
 
 Call it in a private network and PID namespace: the kernel removes all of it with the namespace.
 """
@@ -8,7 +8,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from tools.vm.layout import LOGS, NO_HOST_CLOCK, NUMBERS, WORKSTATION, mac_address
+from tools.vm.layout import BRIDGE, LOGS, NO_HOST_CLOCK, mac_address
 
 QEMU = ("qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "1024")
 ACCELERATORS = {"kvm": ("-accel", "kvm", "-cpu", "host"), "tcg": ("-accel", "tcg")}
@@ -35,21 +35,8 @@ def choose_accelerator(image: Path) -> str:
     return "kvm" if b"Unable to mount root" in probe.stdout else "tcg"
 
 
-def start_guests(directory: Path) -> None:
-    """Creates nN.qmp and nN.agent, the sockets of each guest's monitor and guest agent."""
-    _ip("link set lo up")
-    _ip("link add guests type bridge")
-    _ip(f"address add {WORKSTATION}/24 dev guests")
-    _ip("link set guests up")
-    for number in NUMBERS:
-        name = f"n{number}"
-        _ip(f"tuntap add dev {name} mode tap")
-        _ip(f"link set {name} master guests up")
-        start_guest(directory, number)
-
-
 def start_guest(directory: Path, number: int) -> None:
-    """With a new disk."""
+    """With a new disk. nN.qmp and nN.agent are the sockets of its monitor and guest agent."""
     name, image = f"n{number}", (directory / "image").resolve()
     accelerator, variables = choose_accelerator(image), {**os.environ, "TMPDIR": str(directory)}
     kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
@@ -68,7 +55,4 @@ def start_guest(directory: Path, number: int) -> None:
         *("-serial", f"file:{LOGS / name}-console.log"),
     )
     subprocess.run(command, cwd=directory, env=variables, check=True)
-
-
-def _ip(arguments: str) -> None:
-    subprocess.run(("ip", *arguments.split()), check=True)
+    subprocess.run(("ip", "link", "set", name, "master", BRIDGE, "up"), check=True)

@@ -11,6 +11,7 @@ from tools.vm.layout import PREVIOUS_RELEASE, ROOT
 from tools.vm.requirements import SYSTEM_PYTHON
 
 SOURCES = ("coord", "deploy", "pyproject.toml", "README.md", "LICENSE")
+EXTRAS = "postgres,mariadb"
 
 
 def prepare_checkout(directory: Path, cache: Path) -> None:
@@ -35,10 +36,11 @@ def _build(source: Path, cache: Path) -> None:
 
     The dependencies are cached for each pyproject.toml.
     """
-    digest = hashlib.sha256((source / "pyproject.toml").read_bytes()).hexdigest()[:12]
+    recipe = (source / "pyproject.toml").read_bytes() + EXTRAS.encode()
+    digest = hashlib.sha256(recipe).hexdigest()[:12]
     cached = cache / f"compiled-{digest}"
     guide = manual.section("how-to/install-manually.md", "## Install without")
-    command = guide.block("pip wheel").strip().removesuffix(".") + guide.inline(".[postgres]")
+    command = guide.block("pip wheel").strip().removesuffix(".") + f"'.[{EXTRAS}]'"
     wheels = source / "wheels"
     host.run(
         *("bash", "-ec", f"{command} --no-deps" if cached.exists() else command),

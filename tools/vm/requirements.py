@@ -5,13 +5,13 @@ import platform
 import shutil
 import subprocess
 
+from tools.vm.container import cgroup_root
 from tools.vm.layout import PREVIOUS_RELEASE, ROOT
 
 SYSTEM_PYTHON = "/usr/bin/python3"
 PACKAGES = {
     "debootstrap": "debootstrap",
     "mke2fs": "e2fsprogs",
-    "qemu-system-x86_64": "qemu-system-x86",
     "ip": "iproute2",
     "unshare": "util-linux",
     "git": "git",
@@ -23,13 +23,18 @@ PACKAGES = {
 }
 
 
-def find_problems() -> list[str]:
+def find_problems(*, containers: bool) -> list[str]:
     """Returns what is missing, each with its remedy."""
     if platform.system() != "Linux" or platform.machine() != "x86_64" or not debian_release():
         return ["needs Debian on x86-64, because the host builds the guests' image and wheels"]
     if os.geteuid():
         return ["must be run as root, for debootstrap and the network namespace"]
-    if missing := [package for name, package in PACKAGES.items() if not shutil.which(name)]:
+    if containers and not (cgroup_root() and os.path.exists("/dev/loop-control")):
+        return ["needs cgroup v2 and loop devices: run it outside of a container"]
+    needed = PACKAGES | (
+        {"mariadb": "mariadb-client"} if containers else {"qemu-system-x86_64": "qemu-system-x86"}
+    )
+    if missing := [package for name, package in needed.items() if not shutil.which(name)]:
         return [f"needs: apt-get install --no-install-recommends {' '.join(missing)}"]
     lookup = ("git", "-C", ROOT, "cat-file", "-e", PREVIOUS_RELEASE)
     if subprocess.run(lookup, capture_output=True).returncode:

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import signal
+import subprocess
 import sys
 import time
 from contextlib import suppress
@@ -10,18 +11,19 @@ from pathlib import Path
 
 from tools.vm import qemu
 from tools.vm.checks import Failure
+from tools.vm.container import Container
 from tools.vm.guest import Guest
-from tools.vm.layout import LOGS
+from tools.vm.layout import BRIDGE, LOGS, WORKSTATION, mac_address
 from tools.vm.shell import log
 from tools.vm.steps import STEPS
 from tools.vm.testbed import Testbed
+from tools.vm.virtual_machine import VirtualMachine
 
 JOURNAL_TIMEOUT_S = 60
 
 
-async def run_steps(directory: Path, names: list[str]) -> bool:
+async def run_steps(testbed: Testbed, names: list[str]) -> bool:
     """Stops at the first failure, because later steps need a working cluster."""
-    testbed = Testbed(directory)
     async with testbed.connected():
         for name in names:
             print(f"{name} ...")
@@ -46,24 +48,39 @@ async def _save_journal(guest: Guest) -> None:
         (LOGS / f"{guest.name}-journal.log").write_text(journal)
 
 
+def _create_network() -> None:
+    for arguments in (
+        "link set lo up",
+        # Without an address of its own, a bridge takes that of a guest's port.
+        f"link add {BRIDGE} address {mac_address(254)} type bridge",
+        f"address add {WORKSTATION}/24 dev {BRIDGE}",
+        f"link set {BRIDGE} up",
+    ):
+        subprocess.run(("ip", *arguments.split()), check=True)
+
+
 def main(mode: str, directory: Path, names: list[str]) -> int:
     """`mode` is "run", "keep" or "attach"."""
     logging.basicConfig(filename=LOGS / "commands.log", format="%(asctime)s %(message)s")
     log.setLevel(logging.INFO)
     # It reports every late answer of a guest that is booting.
     logging.getLogger("qemu").setLevel(logging.CRITICAL)
+    containers = (directory / "containers").exists()
+    testbed = Testbed(directory, Container if containers else VirtualMachine)
     if mode != "attach":
         image = (directory / "image").resolve()
-        accelerator = qemu.choose_accelerator(image)
-        print(f"booting three guests with {accelerator.upper()} ...")
-        qemu.start_guests(directory)
+        means = "systemd-nspawn" if containers else qemu.choose_accelerator(image).upper()
+        print(f"booting three guests with {means} ...")
+        _create_network()
+        for guest in testbed.guests:
+            guest.create()
     try:
-        passed = asyncio.run(run_steps(directory, names))
+        passed = asyncio.run(run_steps(testbed, names))
     except Failure as failure:
         print(f"The guests did not boot: {failure}\nTheir consoles are in {LOGS}.")
         passed = False
     if mode == "keep":
-        print(f"The guests run until Ctrl-C. Use: scripts/long/test-vms --attach {directory}")
+        print(f"The guests run until Ctrl-C. Run further steps with --attach {directory}")
         signal.pause()
     return 0 if passed else 1
 

@@ -36,12 +36,23 @@ async def grant_access(testbed: Testbed) -> None:
     wrapper.chmod(0o755)
 
     async def exchange_keys(guest: Guest) -> str:
-        public = shlex.quote(key.with_suffix(".pub").read_text())
-        await guest.run(f"mkdir -p .ssh; echo {public} >>.ssh/authorized_keys")
-        await guest.run("sudo systemctl start ssh")  # Waits until it listens.
+        await _authorize(testbed, guest)
         return f"{guest.address} {await guest.run('cat /etc/ssh/ssh_host_ed25519_key.pub')}\n"
 
     known_hosts.write_text("".join(await testbed.each(exchange_keys)))
+
+
+async def create_replacement(testbed: Testbed, guest: Guest) -> None:
+    """Boots a bare guest in the place of a destroyed one."""
+    guest.create()
+    await guest.connect()
+    await _authorize(testbed, guest)
+
+
+async def _authorize(testbed: Testbed, guest: Guest) -> None:
+    public = shlex.quote((testbed.workstation.directory / "ssh_key.pub").read_text())
+    await guest.run(f"mkdir -p .ssh; echo {public} >>.ssh/authorized_keys; sync")
+    await guest.run("sudo systemctl start ssh")  # Waits until it listens.
 
 
 async def harden(testbed: Testbed, guest: Guest) -> None:

@@ -22,12 +22,12 @@ HTTP_TIMEOUT_S = 5
 
 
 class Testbed:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, kind: Callable[[int, Path], Guest]) -> None:
         self.directory = directory
         self.checkout = directory / "checkout"
         self.previous_release = directory / "previous"
         self.workstation = Workstation(directory / "workstation")
-        self.guests = [Guest(number, directory) for number in NUMBERS]
+        self.guests = [kind(number, directory) for number in NUMBERS]
         self.observer = Observer()
 
     @asynccontextmanager
@@ -36,11 +36,11 @@ class Testbed:
             lambda: self.observer, (WORKSTATION, REPORT_PORT)
         )
         try:
-            await self.each(Guest.connect)
+            await self.each(lambda guest: guest.connect())
             yield
         finally:
             reports.close()
-            await self.each(Guest.disconnect)
+            await self.each(lambda guest: guest.disconnect())
 
     async def each(self, action: Callable[[Guest], Awaitable[T]]) -> list[T]:
         """Acts on all guests at once."""

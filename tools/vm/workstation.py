@@ -6,6 +6,8 @@ import os
 import shlex
 import subprocess
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -30,10 +32,7 @@ class Workstation(Shell):
 
     async def run_in_terminal(self, command: str, answers: dict[str, str]) -> str:
         """Types the answer to each of these prompts."""
-        log.info("%s$ %s", self.name, command)
-        process = await self._start(
-            f"script -qec {shlex.quote(command)} /dev/null", subprocess.PIPE
-        )
+        process = await self._start_in_terminal(command)
         assert process.stdin is not None
         assert process.stdout is not None
         output = ""
@@ -44,6 +43,21 @@ class Workstation(Shell):
                 process.stdin.write(f"{answers[prompt]}\n".encode())
         require(await process.wait() == 0, f"{command} failed:\n{output}")
         return output
+
+    @asynccontextmanager
+    async def interrupted(self, command: str) -> AsyncIterator[None]:
+        """Runs the command in a terminal, and types Ctrl-C at the end of the block."""
+        process = await self._start_in_terminal(f"exec {command}")
+        try:
+            yield
+        finally:
+            output, _ = await process.communicate(b"\x03")
+        log.info("%s", output.decode())
+        require(process.returncode, f"{command} succeeded in spite of Ctrl-C")
+
+    async def _start_in_terminal(self, command: str) -> asyncio.subprocess.Process:
+        log.info("%s$ %s", self.name, command)
+        return await self._start(f"script -qec {shlex.quote(command)} /dev/null", subprocess.PIPE)
 
     async def _execute(self, script: str) -> tuple[int, str, str]:
         process = await self._start(script, subprocess.DEVNULL)

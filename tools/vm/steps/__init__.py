@@ -5,10 +5,12 @@ from collections.abc import Awaitable, Callable
 from tools.vm.steps import (
     deploy,
     deploy_upgrade,
+    disasters,
     failures,
     install,
     life_cycle,
     node_unit,
+    operation,
     pause,
     restore,
     rotation,
@@ -46,16 +48,31 @@ MANUAL: dict[str, Step] = {
     "upgrade": upgrade.upgrade,
     "node-unit": node_unit.restart_policy,
 }
+OPERATION: dict[str, Step] = {
+    "services": operation.install,
+    "update-program": operation.update_program,
+    "change-option": operation.change_option,
+    "interrupt-sql": operation.interrupt_sql,
+    "add-again": operation.add_again,
+    "update-library": operation.update_library,
+    "power-cuts": disasters.cut_power,
+    "lost-majority": disasters.lose_majority,
+}
 SERIES: tuple[dict[str, Step], ...] = (
     DEPLOYED,
     {"deploy-postgres": deploy.deploy_postgres},
     {"deploy-upgrade": deploy_upgrade.upgrade},
     LIFE_CYCLE,
     MANUAL,
+    OPERATION,
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
-PREREQUISITES = ("deploy", "jump-host", "install", "service")
+VMS_ONLY = ("pause", "watchdog")
+"""They need a kernel of their own."""
+CONTAINERS_ONLY = tuple(OPERATION)
+"""They run more services than emulated guests have CPU time for."""
+PREREQUISITES = ("deploy", "jump-host", "install", "service", "services", "update-program")
 """The other steps of their series need them."""
 
 

@@ -59,7 +59,7 @@ async def deploy_again(testbed: Testbed) -> None:
 async def renew_certificates(testbed: Testbed) -> None:
     """Deploy renewed certificates without moving the primary."""
     workstation = testbed.workstation
-    before = await _primary(testbed, PROGRAM), await _require_one_program(testbed)
+    before = await primary_of(testbed, PROGRAM), await _require_one_program(testbed)
     await workstation.run(section("how-to/install.md", "## Next steps").inline("certs renew"))
     await run_deploy(testbed)
     for guest in testbed.guests:
@@ -70,13 +70,13 @@ async def renew_certificates(testbed: Testbed) -> None:
         issued = (workstation.cluster / f"certs/{PROGRAM}@{guest.name}.crt").read_text()
         installed = await guest.run(f"sudo cat /etc/coord-{PROGRAM}/member.crt")
         require(installed == issued.strip(), f"the agent on {guest.name} has its old certificate")
-    after = await _primary(testbed, PROGRAM), await _require_one_program(testbed)
+    after = await primary_of(testbed, PROGRAM), await _require_one_program(testbed)
     require(after == before, f"the primary changed from {before} to {after}")
 
 
 async def reboot_primary(testbed: Testbed) -> None:
     """Reboot the primary's machine; what deploy installed must return."""
-    member, _ = await _primary(testbed, PROGRAM)
+    member, _ = await primary_of(testbed, PROGRAM)
     await next(guest for guest in testbed.guests if guest.name == member).reboot()
     await testbed.healthy_nodes()
     await eventually(
@@ -94,7 +94,7 @@ async def run_deploy(testbed: Testbed, command: str = "coordctl deploy") -> None
 async def require_no_change(testbed: Testbed, group: str) -> None:
     async def observe() -> set[str]:
         footprints = await testbed.each(lambda guest: guest.run(FOOTPRINT))
-        return {f"primary and term: {await _primary(testbed, group)}"} | {
+        return {f"primary and term: {await primary_of(testbed, group)}"} | {
             f"{guest.name}: {line}"
             for guest, footprint in zip(testbed.guests, footprints, strict=True)
             for line in footprint.splitlines()
@@ -127,21 +127,21 @@ async def _install(testbed: Testbed, add: str, group: str, before_drill: str = "
         else:
             await workstation.run(command)
     # Nothing here waits or retries: the service must be ready when deploy ends.
-    old, _ = await _primary(testbed, group)
+    old, _ = await primary_of(testbed, group)
     if before_drill:
         await workstation.run(before_drill)
     for command in (drill, *afterwards):
         await workstation.run(command)
     [record] = (await workstation.query(f"drill report {group}"))["drills"]
     require(record["passed"], f"the drill has not passed: {record}")
-    new, _ = await _primary(testbed, group)
+    new, _ = await primary_of(testbed, group)
     require(new != old, f"{old} is still the primary")
     print(f"  {len(script)} commands; the drill moved {group} from {old} to {new}")
     timing = tomllib.loads((workstation.cluster / "cluster.toml").read_text()).get("timing")
     print(f"  timing: {timing or 'the defaults'}")
 
 
-async def _primary(testbed: Testbed, group: str) -> tuple[str, str]:
+async def primary_of(testbed: Testbed, group: str) -> tuple[str, str]:
     """Its member id and term."""
     [slot] = (await testbed.workstation.query(f"group show {group}"))["group"]["slots"]
     require(slot["owner"], f"{group} has no primary: {slot}")
@@ -150,7 +150,7 @@ async def _primary(testbed: Testbed, group: str) -> tuple[str, str]:
 
 async def _require_one_program(testbed: Testbed) -> str:
     """Only the primary has the program and the virtual IP. Returns the program's PID."""
-    member, _ = await _primary(testbed, PROGRAM)
+    member, _ = await primary_of(testbed, PROGRAM)
     script = f"ip -o address; sudo ss -Htlnp 'sport = :{PROGRAM_PORT}'"
     outputs = await testbed.each(lambda guest: guest.run(script))
     by_name = {guest.name: text for guest, text in zip(testbed.guests, outputs, strict=True)}

@@ -3,7 +3,6 @@
 import time
 
 from tools.vm.checks import require
-from tools.vm.guest import Guest
 from tools.vm.steps.install import LEASE_S
 from tools.vm.steps.service import UNIT
 from tools.vm.testbed import Testbed
@@ -39,7 +38,7 @@ async def reboot(testbed: Testbed) -> None:
     """Reboot all machines at once."""
     old = await testbed.healthy_service()
     await testbed.workstation.run("coordctl group create before-reboot")
-    await testbed.each(Guest.reboot)
+    await testbed.each(lambda guest: guest.reboot())
     await testbed.serving_program(after=old)
     await testbed.healthy_service()
     await testbed.workstation.run("coordctl group delete before-reboot")

@@ -9,10 +9,9 @@ from collections import Counter
 
 import aiohttp
 
-from tools.vm import qemu
 from tools.vm.checks import eventually, require
 from tools.vm.manual import commands, section
-from tools.vm.ssh import SUDO_PASSWORD, grant_access, harden, use_jump_host
+from tools.vm.ssh import SUDO_PASSWORD, create_replacement, grant_access, harden, use_jump_host
 from tools.vm.testbed import Testbed
 
 GUIDE = "how-to/maintain.md"
@@ -60,12 +59,8 @@ async def roll_out(testbed: Testbed) -> None:
 async def replace_host(testbed: Testbed) -> None:
     """Destroy n2, and install a new guest in its place."""
     lost = testbed.guests[1]
-    keys = await lost.run("cat .ssh/authorized_keys")
     await lost.destroy()
-    qemu.start_guest(testbed.directory, lost.number)
-    await lost.connect()
-    await lost.run("mkdir .ssh; sudo systemctl start ssh")
-    await lost.write(".ssh/authorized_keys", keys)
+    await create_replacement(testbed, lost)
     command = section("how-to/nodes.md", "## Replace a lost host").block().strip()
     await eventually(lambda: _require_gone(testbed, lost.name))
     await _run(testbed, f"{command} --wheels {testbed.checkout}/wheels")

@@ -22,6 +22,7 @@ from tools.vm.observer import ClockReading, Observer, Run
 from tools.vm.steps.install import LEASE_S
 from tools.vm.steps.service import PROGRAMS
 from tools.vm.testbed import SILENCE_S, Testbed
+from tools.vm.virtual_machine import VirtualMachine
 
 Pause = Callable[[Guest], AbstractAsyncContextManager[None]]
 
@@ -95,6 +96,7 @@ async def _require_host_clock(testbed: Testbed, guest: Guest) -> None:
 @asynccontextmanager
 async def _stopped_process(guest: Guest) -> AsyncIterator[None]:
     """As on a host that is overloaded or swapping."""
+    assert isinstance(guest, VirtualMachine)
     os.kill(guest.pid, signal.SIGSTOP)
     try:
         yield
@@ -105,6 +107,7 @@ async def _stopped_process(guest: Guest) -> AsyncIterator[None]:
 @asynccontextmanager
 async def _paused_guest(guest: Guest) -> AsyncIterator[None]:
     """As with `virsh suspend`, or for a snapshot."""
+    assert isinstance(guest, VirtualMachine)
     await guest.pause()
     try:
         yield

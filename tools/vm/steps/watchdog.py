@@ -8,6 +8,7 @@ from tools.vm.manual import section
 from tools.vm.steps.install import LEASE_S
 from tools.vm.steps.service import UNIT
 from tools.vm.testbed import Testbed
+from tools.vm.virtual_machine import VirtualMachine
 
 ARMED = "grep -qx active /sys/class/watchdog/watchdog0/state"
 FREEZE = """
@@ -27,6 +28,7 @@ async def freeze_agent(testbed: Testbed) -> None:
     async with testbed.undisturbed_primary():
         old = await testbed.running_program()
         guest = testbed.guest_of(old)
+        assert isinstance(guest, VirtualMachine)
         await guest.run(section("how-to/install-manually.md", "### Enable the watchdog").block())
         await eventually(lambda: guest.run(ARMED), interval_s=3)
 
