@@ -11,7 +11,7 @@ import os
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.file_calls import in_file_thread
@@ -50,8 +50,10 @@ class SdkProgram:
 
     async def run(self, parent: ParentClient, stop: asyncio.Event) -> None:
         """Returns when `stop` is set and the program has ended."""
-        state = self._settings.state
-        await in_file_thread(partial(state.mkdir, 0o700, parents=True, exist_ok=True))
+        # After a reload that changes `run`, the former guardian removes the member's own cgroup.
+        state = self._settings.state / "sdk"
+        for folder in (state.parent, state):
+            await in_file_thread(partial(folder.mkdir, 0o700, parents=True, exist_ok=True))
         connect_guardian = partial(
             parent.connect_guardian,
             self.guardian_name,
@@ -76,9 +78,10 @@ class SdkProgram:
             processes.set_handoff(None)
             processes.close()
 
-    async def _run_once(self, processes: GuardianClient, stopping: asyncio.Future[bool]) -> None:
+    async def _run_once(self, processes: GuardianClient, stopping: asyncio.Future[Any]) -> None:
         process = self._process = self._process or self._start(processes)
-        wait = partial(asyncio.wait, [process.ended, stopping], return_when=asyncio.FIRST_COMPLETED)
+        either: list[asyncio.Future[Any]] = [process.ended, stopping]
+        wait = partial(asyncio.wait, either, return_when=asyncio.FIRST_COMPLETED)
         if not (await wait(timeout=STABLE_S))[0]:
             self._exits = 0
             await wait()

@@ -258,7 +258,8 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
         return Action.RELOAD
     if unit.kind == "agent":
         # The primary keeps its old command until another member has served with the new one.
-        if _changed_agent_keys(unit, survey, [("process", "command"), *SDK_KEYS * unit.sdk]):
+        sdk = unit.sdk or _get(_current_agent_file(unit, survey), "process", "run") == "sdk"
+        if _changed_agent_keys(unit, survey, [("process", "command"), *SDK_KEYS * sdk]):
             return Action.RESTART
         return Action.RELOAD if unit.sdk else Action.RECONFIGURE
     changed = _changed_node_keys(unit, survey)
@@ -368,9 +369,17 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
         )
 
 
+def _current_agent_file(unit: Unit, survey: Survey) -> dict[str, Any]:
+    """Empty if the host has no valid file."""
+    try:
+        return tomllib.loads(survey.get("text", main_file(unit)))
+    except tomllib.TOMLDecodeError:
+        return {}
+
+
 def _changed_agent_keys(unit: Unit, survey: Survey, keys: list[tuple[str, str]]) -> list[str]:
     try:
-        old, new = map(tomllib.loads, (survey.get("text", main_file(unit)), _wanted_text(unit)))
+        old, new = _current_agent_file(unit, survey), tomllib.loads(_wanted_text(unit))
     except tomllib.TOMLDecodeError:
         return []
     return [f"[{key[0]}] {key[1]}" for key in keys if old and _get(old, *key) != _get(new, *key)]
