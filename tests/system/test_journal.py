@@ -19,6 +19,7 @@ logging.basicConfig(level="DEBUG", format="%(message)s", handlers=[stderr])
 for level in range(10, 60, 10):
     logging.log(level, "one\\n<0>two")
 log("killed")
+stderr.queue.flush(30)
 stderr.capture()
 os.write(2, b"I0102 gRPC\\nE0102 gRPC\\n")
 stderr.flush()
@@ -29,6 +30,7 @@ import os, socket, sys
 from coord.agent.process import guardian
 
 guardian.FLUSH_S = 30
+type(guardian.stderr.queue).flush.__defaults__ = (30,)
 running = guardian.Guardian(socket.socketpair()[0], None)
 os.waitpid(running.spawn(sys.argv[2:], {sys.argv[1]: "1"}, guarded=False, main=True), 0)
 running.flush()
