@@ -90,10 +90,12 @@ def _peer_stat(writer: asyncio.StreamWriter) -> ProcessStat | None:
 
 def refuse_group_of_own_agent(group: str, endpoints: Collection[str]) -> None:
     """Raises ConfigError in a program whose agent holds the role in this group. The program would
-    be that agent's standby for ever, while the group looks healthy."""
+    be that agent's standby for ever, while the group looks healthy. `service add` asks for the
+    check, because another program may join on purpose, as for a further slot."""
     get = os.environ.get
     same_cluster = set(get("COORD_ENDPOINTS", "").split(",")).intersection(endpoints)
-    if get(VARIABLE) and get("COORD_ROLE") and get("COORD_GROUP") == group and same_cluster:
+    same_group = same_cluster and get("COORD_GROUP") == group
+    if get("COORD_REFUSE_OWN_GROUP") and get("COORD_ROLE") and same_group:
         raise ConfigError(
             f"this program cannot join '{group}', because the coord-agent that runs it holds the "
             f'role: add the service with `coordctl service add --sdk`, or set run = "sdk" in '

@@ -192,6 +192,8 @@ def agent_drop_in(service: NewService) -> str:
         f"StateDirectory={paths.user}",
         f"WorkingDirectory={paths.home}",
     ]
+    if not (service.sdk or service.database):
+        lines.append("Environment=COORD_REFUSE_OWN_GROUP=1")
     return _text(lines + _capabilities(service.member_port))
 
 

@@ -72,10 +72,11 @@ func checkName(what, name string) error {
 }
 
 // checkAgent refuses the group in which this program's agent holds the role. The program would be
-// that agent's standby for ever, while the group looks healthy.
+// that agent's standby for ever, while the group looks healthy. `service add` asks for the
+// check, because another program may join on purpose, as for a further slot.
 func (c *Client) checkAgent(group string) error {
 	sameCluster := slices.ContainsFunc(ConfigFromEnv().Endpoints, func(e string) bool { return slices.Contains(c.config.Endpoints, e) })
-	if os.Getenv("COORD_WITNESS") == "" || os.Getenv("COORD_ROLE") == "" || os.Getenv("COORD_GROUP") != group || !sameCluster {
+	if os.Getenv("COORD_REFUSE_OWN_GROUP") == "" || os.Getenv("COORD_ROLE") == "" || os.Getenv("COORD_GROUP") != group || !sameCluster {
 		return nil
 	}
 	return fmt.Errorf("%w: this program cannot join %q, because the coord-agent that runs it holds the role: "+

@@ -5,7 +5,7 @@ import "testing"
 func TestOnlyTheGroupOfTheProgramsOwnAgentIsRefused(t *testing.T) {
 	t.Setenv("COORD_GROUP", "app")
 	t.Setenv("COORD_ENDPOINTS", "a:1,b:1")
-	t.Setenv("COORD_WITNESS", "agent.sock")
+	t.Setenv("COORD_REFUSE_OWN_GROUP", "1")
 	for _, test := range []struct {
 		role, group, endpoint string
 		refused               bool

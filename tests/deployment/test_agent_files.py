@@ -125,7 +125,7 @@ def test_a_large_compiled_program_is_taken_unless_it_has_a_key_of_the_cluster(sh
 
 
 def test_a_program_cannot_join_the_group_in_which_its_agent_holds_the_role(monkeypatch):
-    variables = {"GROUP": "app", "ENDPOINTS": "127.0.0.1:1", "WITNESS": "agent.sock"}
+    variables = {"GROUP": "app", "ENDPOINTS": "127.0.0.1:1", "REFUSE_OWN_GROUP": "1"}
     for name, value in variables.items():
         monkeypatch.setenv(f"COORD_{name}", value)
     coord.Member("app", "a")
@@ -134,3 +134,6 @@ def test_a_program_cannot_join_the_group_in_which_its_agent_holds_the_role(monke
     coord.Member("app", "a", endpoints="127.0.0.1:2")
     with pytest.raises(ConfigError, match="service add --sdk"):
         coord.Member("app", "a")
+    monkeypatch.delenv("COORD_REFUSE_OWN_GROUP")
+    monkeypatch.setenv("COORD_WITNESS", "agent.sock")
+    coord.Member("app", "a")
