@@ -15,6 +15,7 @@ from zipfile import ZipFile
 from coord import sqldump
 from coord.deployment.edits import refuse_existing
 from coord.deployment.model import Unit
+from coord.deployment.mysql_script import client_options
 from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
 from coord.errors import ConfigError
@@ -30,34 +31,6 @@ def _dump_program() -> IO[bytes]:
                 archive.writestr(f"coord/sqldump/{file.name}", file.read_bytes())
     content.seek(0)
     return content
-
-
-def _client_options(script: IO[bytes]) -> list[str]:
-    """For MariaDB and MySQL. The plain client drops the comments of routines and the carriage
-    returns of strings, and refuses zero bytes. The options against that make it refuse some of its
-    own syntax, so a script gets them unless it has such syntax."""
-    command = rb"[ \t]*(?i:use|source|status|charset|connect|warnings|nowarning|system|quit|exit)\b"
-    patterns = {
-        "zero": rb"\0",
-        "return": rb"\r\n",
-        "vertical": rb"\\(?<!\\\\)G",
-        "short command": rb"\\(?<!\\\\)[GgcdquWw.!]",
-        "command": rb"\n%s[^;\n]*\n" % command,
-        "block comment": rb"\*/(?:\s|--.*+|#.*+)*\n(?:[ \t]*(?i:delimiter)\s|%s[^;\n]*\n)"
-        % command,
-        "dashes": rb"\n[ \t]*--\S",
-    }
-    script.seek(0)
-    found, text = set[str](), b"\n"
-    while part := script.read(1 << 20):
-        text = text[-4000:] + part
-        found |= {name for name, pattern in patterns.items() if re.search(pattern, text)}
-    binary = "zero" in found or ("return" in found and not found & {"command", "short command"})
-    return [
-        *["--skip-binary-mode"] * (not binary),
-        *["--comments"] * (not found & {"block comment", "dashes"}),
-        *["--column-names"] * ("vertical" in found),
-    ]
 
 
 @contextmanager
@@ -108,7 +81,7 @@ class Database:
                 "this dump would not reach the standbys: take it with --set-gtid-purged=OFF"
             )
         form = "tables" if as_tables else "rows"
-        options = [] if self.kind == "postgres" else _client_options(script)
+        options = [] if self.kind == "postgres" else client_options(script)
         with _if_stopped("Any statements that were committed stay in effect."):
             try:
                 return self._run("session", script, results, form, *options)

@@ -125,9 +125,23 @@ restore() {
   if [[ $kind == postgres ]]; then restore_postgres; else restore_mysql; fi >/dev/null
 }
 
+# The input already takes its room. The binary log and the tables each need about as much again, and
+# the present tables make room only for the latter.
+require_room() {
+  local size present free needed
+  size=$(stat -c %s -)
+  present=$(du -sB1 "$data/${name//-/@002d}/" 2>/dev/null | cut -f 1) || true
+  free=$(($(stat -f -c '%a * %S' "$data") >> 20))
+  needed=$(((size + (size > present ? size - present : 0) >> 20) + 128))
+  ((free < needed)) || return 0
+  echo "it has not begun: free another $((needed - free)) MiB for the tables and the binary log in $data" >&2
+  return 1
+}
+
 # These servers commit each table, so the application's user is locked until all are there.
 restore_mysql() {
   local create limit
+  require_room
   create=$(sql <<<"CREATE DATABASE IF NOT EXISTS \`$name\`; SHOW CREATE DATABASE \`$name\`" | cut -f 2)
   sql <<<"ALTER USER IF EXISTS \`$name\` ACCOUNT LOCK"
   sql <<<"SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist

@@ -46,6 +46,8 @@ class Unit:
     address: str = ""
     virtual_ip: str = ""
     data: str = ""
+    state: str = ""
+    """An agent's state directory, if its file names one."""
     version: str = ""
     """The major version of an agent's database, or UNPINNED."""
     idle_standbys: bool = False

@@ -29,7 +29,7 @@ from coord.deployment.layout import (
 )
 from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
-from coord.deployment.removal import kept_secrets
+from coord.deployment.removal import kept_secrets, restore_settings
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
@@ -60,15 +60,17 @@ def add_service(
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
         sections = [*(host.section for host in new_hosts), texts.deploy_section(service, hosts)]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
+        if returns := bool(kept_secrets(directory, service.name, service.database, {})):
+            restore_settings(edits, directory, service.name, service.database)
         try:
             agent, *_ = load(directory).units(service.name, "agent").values()
         except ConfigError as error:
             raise ConfigError(f"{service.name} was not added: {error.message}") from None
     warnings = list(_warnings(service, addresses, agent))
-    if kept_secrets(directory, service.name, service.database, {}):
+    if returns:
         warnings.append(
-            f"{service.name} was removed earlier, and continues with its passwords and with any "
-            f"data that its hosts have kept"
+            f"{service.name} was removed earlier, and continues with its passwords, its server's "
+            f"settings, and any data that its hosts have kept"
         )
     return addresses, warnings
 

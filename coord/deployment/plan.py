@@ -310,7 +310,7 @@ def check_cluster(survey: Survey, cluster_id: str) -> Iterator[str]:
 def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
     unit = step.unit
     if survey.get("enabled", unit.name).startswith("masked"):
-        yield f"{unit.name} is masked; unmask it, or leave this host out with --host"
+        yield f"{unit.name} is masked; unmask it, or leave this host out of `deploy` with --host"
     elif _was_disabled(step, survey):
         yield (
             f"{unit.name} was stopped and disabled, as is done before a restore; if it may run "
@@ -333,6 +333,12 @@ def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
                 f"{', '.join(keys)} cannot change while {unit.name} runs; switch over if it is the "
                 f"primary, stop the service, move its data if needed, and deploy again"
             )
+
+
+def is_turned_off(host: Host, unit: Unit, survey: Survey) -> bool:
+    """Whether an operator has masked or disabled it."""
+    is_masked = survey.get("enabled", unit.name).startswith("masked")
+    return is_masked or _was_disabled(_plan_unit(host, unit, survey), survey)
 
 
 def _was_disabled(step: Step, survey: Survey) -> bool:

@@ -76,6 +76,7 @@ survey() {
         ;;
       name) getent ahosts -- "$2" >/dev/null || fact unresolved "$2" yes ;;
       versions) fact versions "$2" "$(versions "$2")" ;;
+      exists) [[ ! -e $2 ]] || fact exists "$2" yes ;;
       file) [[ ! -f $2 ]] || files+=("$2") ;;
       text) [[ ! -f $2 ]] || fact text "$2" "$(<"$2")" ;;
       package) fact package "$2" "$(dpkg-query -W -f '${db:Status-Status}' -- "$2" 2>/dev/null)" ;;

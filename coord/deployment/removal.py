@@ -1,6 +1,7 @@
 """Takes a service out of a cluster's directory."""
 
 import re
+import tomllib
 from pathlib import Path
 
 import tomlkit
@@ -8,7 +9,7 @@ from tomlkit.items import AoT
 
 from coord.config.load import read_text
 from coord.deployment.directory import load
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.layout import (
     AGENT_FILE,
     CERTS,
@@ -52,6 +53,27 @@ def kept_secrets(directory: Path, name: str, kind: str, new: dict[str, str]) -> 
     if "users.txt" in new and (secret := SCRAM_SECRET.search(old.get("first.sql", ""))):
         old.setdefault("users.txt", SCRAM_SECRET.sub(secret[0], new["users.txt"]))
     return old
+
+
+def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> None:
+    """Gives a database that has `kept_secrets` the settings with which its data last ran."""
+    kept = last_removal(directory, name)
+    assert kept is not None
+    services = tomllib.loads(read_text(kept / DEPLOY_FILE)).get("service", ())
+    old = {key: one[key] for one in services if one["name"] == name for key in one}
+    with edits.document(directory / DEPLOY_FILE) as file:
+        new = file["service"][-1]
+        new.update({key: old[key] for key in ("version", "packages") if key in old})
+    of_hosts = ["routers", *["synchronous"] * (len(old.get("hosts", ())) != len(new["hosts"]))]
+    for path in (directory / ServicePaths(name).source).rglob(AGENT_FILE):
+        if (source := kept / path.relative_to(directory)).exists():
+            table = tomllib.loads(read_text(source)).get(kind, {})
+            with edits.document(path) as file:
+                options = file[kind]["options"]
+                options.extend([one for one in table.pop("options", ()) if one not in options])
+                for key, value in table.items():
+                    if key not in of_hosts and file[kind].get(key) != value:
+                        file[kind][key] = value
 
 
 def remove_service(directory: Path, name: str) -> Path:

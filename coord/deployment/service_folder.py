@@ -154,6 +154,7 @@ class ServiceFolder:
             address=member.member.address,
             virtual_ip=next((str(one.address.ip) for one in member.virtual_ips), ""),
             data=str(member.database.data) if member.database else "",
+            state=source.values.get("agent", {}).get("state", ""),
             version=version if database else "",
             idle_standbys=not database and member.program.run != Run.ALWAYS,
             sdk=sdk,

@@ -71,6 +71,10 @@ class HostError(CoordError):
     """A host cannot be reached, or an operation on it has failed."""
 
 
+class NeedsPassword(HostError):
+    """The login has succeeded, but nobody can be asked for sudo's password."""
+
+
 class Connection:
     def __init__(self, host: Host, ask_password: Callable[[str], str] | None) -> None:
         """`ask_password` gets a prompt. Without it nobody is asked anything, so the host's key must
@@ -108,7 +112,7 @@ class Connection:
         prompt = f"Password for sudo on {self.host.name}"
         while self._read_until(PASSWORD, ROOT) == PASSWORD:
             if ask_password is None:
-                raise HostError(
+                raise NeedsPassword(
                     f"{self.host.name}: sudo needs a password; run this in a terminal, or allow "
                     f"sudo without one"
                 )

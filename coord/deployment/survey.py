@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any
 
+from coord.agent.process.state_lock import LOCK_FILE
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.ssh import Connection
 
@@ -32,6 +33,16 @@ MemberName = tuple[str, str]
 def main_file(unit: Unit) -> str:
     """The file whose keys decide whether a reload is enough."""
     return CLUSTER_FILE if unit.kind == "node" else f"/etc/coord/agents/{unit.instance}.toml"
+
+
+def data_marker(unit: Unit) -> str:
+    """It exists if a database's member has data."""
+    return unit.data and f"{unit.data}/{'PG_VERSION' if unit.database == 'postgres' else 'mysql'}"
+
+
+def state_marker(unit: Unit) -> str:
+    """It exists if an agent has used the state directory."""
+    return unit.state and f"{unit.state}/{LOCK_FILE}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +93,7 @@ def take_survey(connection: Connection, host: Host, names: Iterable[str] = ()) -
         if unit.version:
             questions += [("versions", unit.database), ("text", f"{unit.data}/PG_VERSION")]
         questions += [("unit", unit.name), ("text", main_file(unit)), ("user", unit.user)]
+        questions += [("exists", data_marker(unit)), ("exists", state_marker(unit))]
         questions += [("file", file.path) for file in unit.files]
         questions += [("text", file.path) for file in unit.files if file.path.endswith(CA_FILE)]
         questions += [("package", name) for name in unit.packages]

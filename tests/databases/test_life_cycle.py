@@ -68,6 +68,8 @@ class Site:
         for name, server in self.servers.items():
             file = self.directory / f"services/orders/hosts/{name}/agent.toml"
             edit(file, ':9"', f':{server.port}"')
+            if "/data-" in file.read_text():  # It was added again over its data.
+                continue
             edit(file, '/data"', f'/data-{server.port}"')
             if cluster.database == "mysql":
                 edit(file, "[mysql]", f'[mysql]\nprograms = "{cluster.bin}"')
@@ -368,9 +370,13 @@ def test_a_removal_is_repeated_after_a_cut_and_the_service_returns_with_its_data
     site.run("service remove orders --yes")
     assert "orders" not in site.hosts.path("n1", "/etc/coord/cluster.toml").read_text()
     assert "orders" not in site.run("group list")
+    assert "/var/lib/coord-orders" in site.run("service remove orders --delete-data --yes", 1)
     site.add_again()
     assert site.sql("SELECT n FROM late") == [7]
     site.assert_replicates()
+    site.run("uninstall --delete-data --yes")
+    assert not [*site.hosts.path("n1", "/var/lib").glob("coord-agent/**/lock")]
+    site.run("deploy")
 
 
 def guide(page, language="sh"):

@@ -337,6 +337,7 @@ def test_a_script_may_have_the_syntax_of_the_plain_client(make_cluster):
         b"------\nuse mysql\nSELECT DATABASE();": b"mysql\n",
         b"SELECT HEX('\0')": b"00\n",
         b"SELECT HEX('\r\n')": b"0D0A\n",
+        b"SELECT HEX('\r\n') AS\r\nstatus\r\n; -- C:\\Git": b"0D0A\n",
         b"CREATE PROCEDURE p() SELECT /* kept */ 1; SHOW CREATE PROCEDURE p": b"kept",
     }.items():
         database, results = service_database(cluster.a, "shop"), io.BytesIO()

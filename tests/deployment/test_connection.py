@@ -2,6 +2,7 @@
 
 import io
 import os
+import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -80,13 +81,16 @@ def test_large_inputs_avoid_a_tmpfs_and_are_refused_without_room(machine, tmp_pa
     connection.stream("copy", ["cat"], io.BytesIO(content), copy)
     assert copy.getvalue() == content
     with (tmp_path / "sparse").open("w+b") as huge:
-        huge.truncate(1 << 41)
+        disks = (machine.hosts.path("n1", folder) for folder in ("/var/lib", "/opt"))
+        huge.truncate(max(shutil.disk_usage(disk).free for disk in disks) + (64 << 30))
         with pytest.raises(HostError, match="MiB of free disk space"):
             connection.stream("copy", ["cat"], huge, copy)
     machine.wait_until_clean()
 
 
-def test_an_interrupted_stream_is_stopped_and_says_so(machine):
+def test_an_interrupted_stream_is_stopped_and_says_so(machine, monkeypatch):
+    monkeypatch.setattr(ssh, "STOP_S", 120)
+
     class Interrupting:
         def write(self, _):
             raise KeyboardInterrupt
@@ -120,6 +124,7 @@ def test_the_next_command_waits_for_the_step_of_an_interrupted_one(machine):
     assert isinstance(step.exception(), HostError)
     with pytest.raises(HostError, match="has not begun"):
         first.call("run", "true")
+    wait_for(machine.hosts.path("n1", "/run/coord-deploy.lock").read_text)
     machine.connect().lock(lambda _: machine.release())
     assert machine.has("done")
 

@@ -492,3 +492,19 @@ def test_a_database_that_is_added_again_has_the_passwords_of_its_data(tmp_path, 
     assert old & new == (set() if deleted else old)
     assert ("removed earlier" in output) != deleted
     assert (shop / "services/db/users.txt").read_text().split('"')[3] in "".join(new)
+
+
+def test_a_database_that_is_added_again_has_the_settings_of_its_data(shop):
+    edit(shop / "deploy.toml", '"auto"', '"18"')
+    edit(shop / "deploy.toml", '"postgresql"', '"postgresql", "postgresql-18-cron"')
+    edit(shop / "services/db/hosts/n1/agent.toml", '/data"', '/data-18"')
+    edit(shop / "services/db/hosts/n1/agent.toml", "[]", '["work_mem=9MB"]')
+    edit(shop / "services/db/agent.toml", "transaction=256", "transaction=512")
+    (shop / "services/db/.last-primary").write_text("n1 3")
+    remove_service(shop, "db")
+    coordctl(shop, "service add db --database postgres")
+    first, added = load(shop).units("db", "agent").values()
+    assert (first.data, first.version, added.version) == ("/var/lib/coord-db/data-18", "18", "18")
+    assert "postgresql-18-cron" in added.packages
+    options = tomllib.loads(first.files[0].content.decode())["postgres"]["options"]
+    assert options[-2:] == ["max_locks_per_transaction=512", "work_mem=9MB"]

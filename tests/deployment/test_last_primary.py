@@ -5,7 +5,9 @@ from unittest.mock import Mock
 import pytest
 
 from coord.api.v1 import member_pb2, types_pb2
+from coord.deployment.model import Deployment, Host, Unit
 from coord.deployment.rollout import last_primary
+from coord.deployment.survey import Survey
 
 
 def gate(**slot):
@@ -24,3 +26,25 @@ def test_the_group_stays_unless_the_last_primary_is_known(tmp_path, state, last_
     assert last_primary.first_members(tmp_path) == {"db": first}
     last_primary.forget_started(tmp_path, stopped)
     assert not last_primary.first_members(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("has_data", "term", "refused"),
+    [
+        ((False, True), 0, True),
+        ((False,), 0, True),
+        ((False, True), 3, False),
+        ((False, False), 0, False),
+        ((True, False), 0, False),
+    ],
+)
+def test_a_last_primary_without_data_does_not_start_first(tmp_path, has_data, term, refused):
+    (tmp_path / "services/db").mkdir(parents=True)
+    (tmp_path / "services/db/.last-primary").write_text("a\n")
+    hosts = tuple(Host(n, n, (Unit("agent", "db", (), member=n, data="/d"),)) for n in "ab")
+    surveys = {
+        hosts[n]: Survey({"exists": {"/d/mysql": "yes" * has}}) for n, has in enumerate(has_data)
+    }
+    cluster = Mock()
+    cluster.client().call().lineage.term = term
+    assert any(last_primary.check_data(Deployment(tmp_path, hosts), surveys, cluster)) == refused

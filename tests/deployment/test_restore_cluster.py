@@ -111,6 +111,10 @@ def test_an_interrupted_restore_is_continued(site, monkeypatch, steps):
     assert "backup restore" not in "\n".join(calls).partition("restart -- coordd@")[2]
     assert site.hosts.path("n1", "/var/lib/coord/n1/replaced-1/identity").exists()
     assert "a majority of the nodes works" in site.run(RESTORE, 1)
+    record.stage = "written"
+    record.save(site.directory)
+    site.run("deploy")
+    assert last_restore(site.directory).stage == "done"
 
 
 def test_one_backup_serves_two_losses_and_no_wait_is_shortened(site):

@@ -1,15 +1,20 @@
 """Which state `restore-cluster` chooses, and when it refuses."""
 
 from dataclasses import replace
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from coord.config import load
 from coord.core.nodes import Node, NodeRole, Roster
 from coord.core.state import State
+from coord.deployment.directory import load as load_directory
+from coord.deployment.restore import session
 from coord.deployment.restore.findings import Findings
 from coord.deployment.restore.record import Record, rename_cluster, restored_id
 from coord.deployment.restore.sources import Source
+from coord.deployment.ssh import HostError
+from coord.deployment.survey import Survey
 from tests.support.directories import coordctl
 
 FIVE = {"n1", "n2", "n3", "n4", "n5"}
@@ -96,3 +101,53 @@ def test_deploy_starts_no_node_of_an_unfinished_restore(tmp_path):
     directory = tmp_path / "shop"
     Record("old", load(directory / "cluster.toml").cluster.id, 7, "chosen").save(directory)
     assert "a restore has not finished" in coordctl(directory, "deploy", 2)
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    coordctl(tmp_path, "init shop 127.0.0.1")
+    coordctl(shop := tmp_path / "shop", "service add job -- /etc/job")
+    monkeypatch.setattr(session.package, "build_package", lambda: Mock(digest="same"))
+    return MagicMock(directory=shop, load=lambda: load_directory(shop))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("reply", "found"), [("coord-deploy: password", ["n1"]), ("No route", [])])
+def test_a_lost_host_that_asks_for_a_password_answers(site, tmp_path, monkeypatch, reply, found):
+    (tmp_path / "ssh").write_text(f"#!/bin/sh\necho {reply}\n")
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    assert [*session.Restore(site, {"n1": ""}, None, {})._answering(site.load().hosts)] == found
+
+
+@pytest.mark.slow
+def test_a_written_restore_takes_no_other_backup_or_lost_host(site, monkeypatch):
+    config = load(site.directory / "cluster.toml")
+    Record("old", config.cluster.id, 7, "written").save(site.directory)
+    monkeypatch.setattr(session.Restore, "_survey", lambda _: [])
+    monkeypatch.setattr(session.Restore, "_saved", lambda _: [source("chosen")])
+
+    def run(lost, given):
+        restore = session.Restore(site, lost, given, {})
+        restore._installed = {"n1": config}
+        return restore.run(Mock(), dry_run=True)
+
+    assert run({}, source("same")) == {"dry_run": True}
+    for other in (({"n1": ""}, None), ({}, replace(source("new"), content=b"new"))):
+        with pytest.raises(HostError, match="unfinished restore"):
+            run(*other)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["disabled", "masked", "enabled"])
+def test_an_agent_that_was_turned_off_is_left_alone(site, state):
+    facts = {
+        "host": {"system": "debian 13", "systemd": "yes", "package": "same"},
+        "enabled": {"coord-agent@job.service": state},
+        "text": {"/etc/coord/agents/job.toml": "[member]"},
+        "program": {"/etc/job": "yes"},
+    }
+    facts["host"]["time"] = str(session.SystemClock().wall_ms() // 1000)
+    site.survey = lambda hosts: ({hosts[0]: Survey(facts)}, [])
+    (changes,) = session.Restore(site, {}, None, {})._survey()
+    assert [s.unit.kind for s in changes.plan.steps] == ["node", *["agent"] * (state == "enabled")]

@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final, Literal
 
@@ -29,6 +29,8 @@ class Record:
     stage: Literal["chosen", "written", "done"] = "done"
     """chosen: the backups are in the folder, and no new node was started. written: every node has
     the restored data, and may have run, so this restore never writes data again."""
+    lost: dict[str, str] = field(default_factory=dict)
+    """The hosts that the operator has confirmed as lost, each with any new address."""
 
     def save(self, directory: Path, backups: dict[str, bytes] | None = None) -> None:
         """Raises ConfigError."""
@@ -86,6 +88,13 @@ def last_restore(directory: Path) -> Record:
         raise ConfigError(
             f"cannot read {directory / FILE} ({error}): repair or delete it"
         ) from None
+
+
+def end_restore(directory: Path) -> None:
+    """After a deployment to all hosts, which has started what the restore had left."""
+    if (record := last_restore(directory)).stage == "written":
+        record.stage = "done"
+        record.save(directory)
 
 
 def refuse_during_restore(directory: Path, cluster_id: str) -> None:

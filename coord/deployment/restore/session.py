@@ -6,7 +6,7 @@ and the epoch in the directory; write the data of all nodes; record that; and on
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
@@ -19,7 +19,7 @@ from coord.deployment.changes import HostChanges
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.model import Host
 from coord.deployment.new_host import parse_host
-from coord.deployment.plan import parse_cluster, plan_host
+from coord.deployment.plan import is_turned_off, parse_cluster, plan_host
 from coord.deployment.ports import OPEN
 from coord.deployment.replacement import move_host
 from coord.deployment.restore.findings import Findings
@@ -36,7 +36,7 @@ from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_n
 from coord.deployment.restore.steps import RestoreRollout
 from coord.deployment.rollout.session import record_deployment, refuse_to_undo
 from coord.deployment.rollout.site import Site, refuse, select_hosts
-from coord.deployment.ssh import Connection, HostError
+from coord.deployment.ssh import Connection, HostError, NeedsPassword
 from coord.deployment.survey import CLUSTER_FILE, Survey, ask
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import split_address
@@ -86,6 +86,7 @@ class Restore:
             changes = self._survey()
             refuse_to_undo(site, self._surveys, changes)
             if self._continues_after_writing():
+                self._refuse_other_arguments()
                 findings = None
                 self._console.say(
                     f"The nodes of '{self._record.id}' have their data, and only have to start. If "
@@ -125,7 +126,10 @@ class Restore:
             if enabled.get(_node_unit(host)) == "disabled":  # A deployment would refuse it.
                 del enabled[_node_unit(host)]
             seen = replace(survey, facts={**survey.facts, "enabled": enabled})
-            plan = plan_host(host, seen, code, expected, SystemClock().wall_ms() // 1000)
+            off = _turned_off(host, survey)
+            rest = replace(host, units=tuple(one for one in host.units if one.name not in off))
+            plan = plan_host(rest, seen, code, expected, SystemClock().wall_ms() // 1000)
+            plan.host, plan.steps = host, [one for one in plan.steps if one.unit.name not in off]
             problems += [f"{host.name}: {problem}" for problem in plan.problems]
             changes.append(HostChanges(site.connect(host), plan, code, self._wheels))
         refuse(problems)
@@ -138,6 +142,19 @@ class Restore:
             if sum(own.nodes == nodes for own in self._installed.values()) < len(nodes):
                 self._record.stage = "done"
         return self._record.stage == "written"
+
+    def _refuse_other_arguments(self) -> None:
+        """They ask for a new restore, which needs its own checks and confirmations."""
+        known = self._record.lost
+        other_hosts = any(
+            n not in known or to not in ("", known[n]) for n, to in self._lost.items()
+        )
+        if other_hosts or (self._given and self._given.content != self._saved()[0].content):
+            raise HostError(
+                "nothing was changed, because an unfinished restore has another backup or other "
+                f"lost hosts. To finish it, leave out --backup and --lost. For a new restore, "
+                f"delete {FILE}"
+            )
 
     def _examine(self, before: tuple[Host, ...]) -> Findings:
         """Raises unless the restore may go on. `before` has the old addresses."""
@@ -185,9 +202,13 @@ class Restore:
         for host in before:
             if all(host.ssh != other.ssh for other in self._surveys):
                 self._console.log(f"checking the old address of {host.name} ({host.ssh})")
-                with suppress(HostError), closing(Connection(host, None)) as connection:
-                    if ask(connection, ()).units():
-                        yield host.name
+                try:
+                    with closing(Connection(host, None)) as connection:
+                        answers = bool(ask(connection, ()).units())
+                except HostError as error:
+                    answers = isinstance(error, NeedsPassword)
+                if answers:
+                    yield host.name
         configs = (self._config, *self._installed.values())
         peers = {(n.name, n.peer) for one in configs for n in one.nodes if n.name in self._lost}
         words = [str(word) for name, peer in peers for word in (name, *split_address(peer))]
@@ -207,6 +228,10 @@ class Restore:
             }
             why = findings.unreadable.get(host.name)
             notes = [] if why is None else [f"its node's data cannot be read: {why}"]
+            notes += [
+                f"{name} is disabled or masked, and is left as it is"
+                for name in _turned_off(host, self._surveys[host])
+            ]
             hosts.append(
                 {"name": host.name, "changes": [*filter(steps.get, steps)], "notes": notes}
             )
@@ -266,6 +291,7 @@ class Restore:
         except ValueError as error:
             raise ConfigError(f"{error}; is the clock right?") from None
         self._record = Record(cluster.id, restored_id(cluster.id, epoch), epoch, "chosen")
+        self._record.lost.update(self._lost)
         old = {f"old-{one.name}.backup": one.content for one in findings.sources}
         self._record.save(self._site.directory, {CHOSEN: chosen.content, **old})
         rename_cluster(self._site.directory, self._record.id, authority.ancestors)
@@ -283,6 +309,7 @@ class Restore:
                         "remove", CLUSTER_FILE
                     )  # A former node's has the old id.
                 record.stage = "written"
+                record.lost.update(self._lost)
                 record.save(site.directory)
             rollout.start_nodes()
             rollout.start_services(self._unrecorded_databases(chosen))
@@ -293,7 +320,7 @@ class Restore:
         newest = max((chosen, *old), key=lambda one: one.rank).state
         waiting = []
         for group in groups:
-            members = [one._asdict() for one in describe_members(site, group, newest, self._lost)]
+            members = [one._asdict() for one in describe_members(site, group, newest, record.lost)]
             waiting.append({"group": group.name, "warnings": [*group.warnings], "members": members})
         record.stage = "done"
         record.save(site.directory)
@@ -314,6 +341,10 @@ class Restore:
 
 def _has_node(host: Host) -> bool:
     return any(unit.kind == "node" for unit in host.units)
+
+
+def _turned_off(host: Host, survey: Survey) -> list[str]:
+    return [u.name for u in host.units if u.kind != "node" and is_turned_off(host, u, survey)]
 
 
 def _node_unit(host: Host) -> str:

@@ -5,11 +5,14 @@ stale data. A file in the service's folder therefore has the last primary's id a
 group has a lineage again. If the last primary is unknown, the file is empty and the group stays.
 """
 
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
 from coord.deployment.layout import LAST_PRIMARY_FILE, ServicePaths
+from coord.deployment.model import Deployment, Host
 from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.survey import Survey, data_marker
 from coord.errors import NotFound, OutcomeUnknown, Unavailable
 from coord.system.files import write_atomically
 from coord.wire.conditions import is_served
@@ -51,7 +54,26 @@ def needs_group(directory: Path, service: str, gate: HealthGate) -> bool:
 def first_members(directory: Path) -> dict[str, str]:
     """By service, the member that starts first if the group has no lineage. It may be empty."""
     paths = directory.glob(str(_path(Path(), "*")))
-    return {path.parent.name: path.read_text().partition(" ")[0] for path in paths}
+    return {path.parent.name: path.read_text().strip().partition(" ")[0] for path in paths}
+
+
+def check_data(
+    deployment: Deployment, surveys: Mapping[Host, Survey], gate: HealthGate
+) -> Iterator[str]:
+    """Without data, the first member would create an empty database, and serve it."""
+    for service, first in first_members(deployment.directory).items():
+        is_empty = {
+            unit.member: host in surveys and not surveys[host].get("exists", data_marker(unit))
+            for host, unit in deployment.units(service, "agent").items()
+        }
+        others = [member for member, empty in is_empty.items() if not empty]
+        if is_empty.get(first) and others and not has_lineage(gate, service):
+            yield (
+                f"{first} was the last primary of {service}, but has no data, while "
+                f"{', '.join(others)} may have some. Bring its data back, or write the name of the "
+                f"member with the newest data into {_path(Path(), service)}; that member may lack "
+                f"the last commits"
+            )
 
 
 def forget_started(directory: Path, gate: HealthGate) -> None:

@@ -1,6 +1,7 @@
 """Stops services for good, and removes them or all of coord from the hosts."""
 
 import re
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -8,16 +9,17 @@ from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.load import parse
 from coord.deployment import removal
+from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import toml
-from coord.deployment.layout import ServicePaths
+from coord.deployment.layout import DATABASES, ServicePaths
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import check_cluster
 from coord.deployment.rollout import last_primary
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.session import deploy_hosts
 from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, unit_named
-from coord.errors import NotFound, Unavailable
+from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, state_marker, unit_named
+from coord.errors import ConfigError, NotFound, Unavailable
 
 Placed = tuple[Host, Unit]
 STOPPED = "The removal has begun, but is not complete. Run the same command again to finish it."
@@ -29,10 +31,11 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
     units = [one for one in _units(surveys) if one[1].kind != "node" and _service(one[1]) == name]
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
     kept, lines = removal.last_removal(site.directory, name), []
-    if not units and kept and not (kept / removal.UNDEPLOYED).exists():
+    if not units and kept:
         if delete_data:
-            lines = [f"Any data that were kept then are still in {ServicePaths(name).home}."]
-        return [f"Nothing to change: {name} is already removed.", *lines]
+            refuse([one for host in surveys for one in _kept_data(site, host, name, kept)])
+        if not (kept / removal.UNDEPLOYED).exists():
+            return [f"Nothing to change: {name} is already removed."]
     if units:
         with closing(site.gate()) as gate:
             if deployed:
@@ -54,6 +57,24 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
     (kept / removal.UNDEPLOYED).unlink()
     kept = kept.relative_to(site.directory)
     return [*lines, f"Removed {name}. Its files and passwords are in {kept}/, which git ignores."]
+
+
+def _kept_data(site: Site, host: Host, name: str, kept: Path) -> Iterator[str]:
+    """The host no longer records that these folders are the service's, so they are only named."""
+    paths = ServicePaths(name)
+    folders = [paths.home]
+    with suppress(ConfigError):  # The service may not have run on this host.
+        file = AgentFile(kept / paths.source, host.name).values
+        folders += [file[kind].get("data", "") for kind in DATABASES if kind in file]
+        folders.append(file.get("agent", {}).get("state", ""))
+    script = (
+        'for one; do [ -z "$(find -H "$one" -xdev -type f -print -quit)" ] || echo "$one"; done'
+    )
+    if found := site.connect(host).call("run", "sh", "-c", script, "sh", *folders).splitlines():
+        yield (
+            f"{host.name}: {name} was already removed without its data; delete them there by "
+            f"hand: {', '.join(found)}"
+        )
 
 
 def _remove_from_cluster(
@@ -151,8 +172,13 @@ def _folders(unit: Unit, survey: Survey) -> list[str]:
         return [str(parse(text, Path(CLUSTER_FILE)).storage.dir / unit.instance)] if text else []
     if unit.kind == "router":
         return [state]
-    has_run = unit.data and toml(unit.data) in text and survey.get("written", unit.name)
-    return [*[unit.data] * bool(has_run), ServicePaths(unit.instance).home, state]
+    data, own_state = (
+        path if toml(path) in text and survey.get("written", unit.name) else ""
+        for path in (unit.data, unit.state if survey.get("exists", state_marker(unit)) else "")
+    )
+    return [
+        *dict.fromkeys(filter(None, (data, ServicePaths(unit.instance).home, own_state, state)))
+    ]
 
 
 def _confirm(

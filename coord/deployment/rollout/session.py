@@ -16,11 +16,11 @@ from coord.deployment.model import Host
 from coord.deployment.plan import plan_host
 from coord.deployment.ports import blocked_ports
 from coord.deployment.recovery import describe_origin
-from coord.deployment.restore.record import refuse_during_restore
+from coord.deployment.restore.record import end_restore, refuse_during_restore
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
-from coord.deployment.rollout.last_primary import first_members, forget_started
+from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.ssh import HostError
@@ -76,6 +76,7 @@ def deploy_hosts(
         if not new:
             gate.begin(name for step in steps for name in step.members)
             _refuse_partial_installation(changes, gate)
+        refuse(list(check_data(deployment := site.load(), surveys, gate)))
         plan: dict[str, Any] = {
             "hosts": [
                 {
@@ -88,7 +89,7 @@ def deploy_hosts(
             "cluster": _compare_settings(site.cluster) if gate.status else [],
             "notes": [*notes, *(gate.status.timing.broken if gate.status else ())],
         }
-        former = list(find_former_members(site.load(), surveys, gate))
+        former = list(find_former_members(deployment, surveys, gate))
         if former and not force:
             site.refuse_if_outdated(surveys)
         plan["cluster"] += [f"remove the member {member} from {group}" for group, member in former]
@@ -118,6 +119,7 @@ def deploy_hosts(
         if not dry_run:
             forget_started(site.directory, gate)
         if not (dry_run or names):
+            end_restore(site.directory)
             with suppress(OSError):
                 (site.directory / REPLACING_FILE).unlink()
         result = "The hosts match the directory." if needed else "Nothing to change."
