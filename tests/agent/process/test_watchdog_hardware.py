@@ -89,7 +89,7 @@ def hardware(tmp_path, monkeypatch):
         return device.write(data) if is_device else write(file, data)
 
     monkeypatch.setattr(watchdog, "steady_ns", lambda: (device.now_ms * 1_000_000,) * 2)
-    monkeypatch.setattr(watchdog, "log", lambda text: None)
+    monkeypatch.setattr(watchdog, "log", lambda text, *_level: None)
     monkeypatch.setattr(fcntl, "ioctl", device.ioctl)
     monkeypatch.setattr(os, "write", intercept)
     return device
