@@ -490,10 +490,13 @@ async def test_a_member_without_a_lease_tries_other_paths_rarely(scripted):
     async with scripted() as (nodes, member):
         stream = await promote(nodes, member, lease_ms=600)
         stream.node.acknowledges = False
+        now = asyncio.get_running_loop().time
+        before, start = len(nodes.streams), now()
         await wait_for_output(member, "the lease expired")
-        before = len(nodes.streams)
-        await asyncio.sleep(1.5)
-        assert len(nodes.streams) - before <= 2
+        await asyncio.sleep(3)
+        # A heartbeat has up to four attempts within the lease, and those of the last two may arrive
+        # at any later time. Afterwards, there is one in two leases.
+        assert len(nodes.streams) - before <= 2 * 4 + (now() - start) / 1.2
 
 
 async def test_a_member_joins_none_of_two_clusters_unless_one_is_named(scripted):
