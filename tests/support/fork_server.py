@@ -53,6 +53,7 @@ def fork_for_each_request():
     signal.set_wakeup_fd(wakeup)
     signal.signal(signal.SIGCHLD, lambda *_: None)
     with socket.socket(fileno=os.dup(0)) as requests:
+        requests.send(b"ready")
         while True:
             if exits in select.select([exits, requests], [], [])[0]:
                 os.read(exits, 4096)

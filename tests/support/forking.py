@@ -159,7 +159,17 @@ def _choose_server(options):
         "new_session": options["start_new_session"],
     }
     with _starting:
-        return _server(module, root, variables, seed), request
+        server = _server(module, root, variables, seed)
+    # Waiting for the imports would block the test's event loop for seconds, and coordctl runs while
+    # that loop has leases and calls in progress.
+    return (server, request) if module != COORDCTL or _is_ready(server) else None
+
+
+def _is_ready(server):
+    """Its only message says so, and is never read."""
+    message = select.poll()
+    message.register(server, select.POLLIN)
+    return bool(message.poll(0))
 
 
 @cache
