@@ -118,20 +118,21 @@ async def restart_nodes_during_the_wait(cluster, gateway, log):
 
 @asynccontextmanager
 async def losing_replies(endpoint, after):
-    """Yields a proxy on which no reply passes once a client has sent the bytes `after`."""
-    muted = False
+    """Yields a proxy on which a connection gets no reply once it has sent the bytes `after`. A new
+    one can complete its handshake, without which a client could not even send."""
+    muted = set()
 
-    async def copy(reader, writer, is_reply):
-        nonlocal muted
+    async def copy(reader, writer, replies):
         with suppress(ConnectionError), closing(writer):
             while data := await reader.read(65536):
-                muted |= after in data
-                if not (muted and is_reply):
+                if after in data:
+                    muted.add(replies)
+                if writer not in muted:
                     writer.write(data)
 
     async def forward(reader, writer):
         node_reader, node_writer = await asyncio.open_connection(*endpoint.split(":"))
-        await asyncio.gather(copy(reader, node_writer, False), copy(node_reader, writer, True))
+        await asyncio.gather(copy(reader, node_writer, writer), copy(node_reader, writer, writer))
 
     async with await asyncio.start_server(forward, "127.0.0.1", 0) as proxy:
         yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
