@@ -195,9 +195,18 @@ async def test_only_the_named_nodes_of_the_ca_are_trusted(tmp_path):
     for file in issue(tmp_path / "other", "n2"):
         file.rename(cluster.certs / f"foreign{file.suffix}")
     certificates = {"n1": "n3", "n2": "foreign", "n3": "n3"}
-    async with fake_nodes(cluster, lambda *_: 200, certificates.get), haproxy(cluster) as proxy:
-        await eventually(lambda: proxy.logged("coord/n1 is DOWN, reason: Layer6 invalid"))
-        await eventually(lambda: proxy.logged("coord/n2 is DOWN, reason: Layer6 invalid"))
+
+    async def refuses(node):
+        """HAProxy logs only the first reason, which is a timeout if this process was busy."""
+        async with haproxy(cluster) as proxy:
+            await eventually(partial(proxy.logged, f"coord/{node} is DOWN"))
+        refused = await proxy.logged(f"coord/{node} is DOWN, reason: Layer6 invalid")
+        proxy.log.unlink()
+        return refused
+
+    async with fake_nodes(cluster, lambda *_: 200, certificates.get):
+        for node in ("n1", "n2"):
+            await eventually(partial(refuses, node))
 
 
 @pytest.mark.parametrize("name", ["haproxy.cfg", "haproxy-tls.cfg", "agents.cfg"])
