@@ -55,7 +55,7 @@ def _check_python(survey: Survey) -> Iterator[str]:
 
 def check_installation(survey: Survey, package: Package) -> Iterator[str]:
     yield from _check_python(survey)
-    installed = survey.get("host", "version").removeprefix("coord-").removesuffix(".dist-info")
+    installed = _installed_version(survey)
     if _release(installed) > _release(package.version):
         yield (
             f"it has coord {installed}, and an older release may not open its data; use a coordctl "
@@ -67,6 +67,21 @@ def check_installation(survey: Survey, package: Package) -> Iterator[str]:
             yield f"{folder} is on a file system with the option {option}; mount it without"
     if int(survey.get("host", "free")) < FREE_MIB:
         yield f"/opt has {survey.get('host', 'free')} MiB free; make {FREE_MIB} MiB available"
+
+
+def restarts_after_upgrade(unit: Unit, survey: Survey) -> Iterator[str]:
+    """For a running unit. Before 0.4, PostgreSQL did not run from a copy of its files."""
+    installed = _installed_version(survey)
+    is_postgres = (unit.kind, unit.database) == ("agent", "postgres")
+    if is_postgres and installed and _release(installed) < [0, 4]:
+        yield (
+            f"an update of PostgreSQL's package can break a server that coord {installed} has "
+            f"started; after this upgrade, run once: coordctl restart {unit.group}"
+        )
+
+
+def _installed_version(survey: Survey) -> str:
+    return survey.get("host", "version").removeprefix("coord-").removesuffix(".dist-info")
 
 
 def _release(version: str) -> list[int]:

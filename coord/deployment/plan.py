@@ -146,6 +146,7 @@ def plan_host(
     digest, *databases = survey.get("host", "package").split() or [""]
     upgrade = digest != package.digest
     missing = {unit.database for unit in host.units if unit.database} - set(databases)
+    missing |= set(survey.facts.get("library", {}))
     if upgrade or missing:
         plan.install = " ".join([package.digest, *sorted({*databases, *missing})])
         plan.problems += host_checks.check_installation(survey, package)
@@ -158,6 +159,7 @@ def plan_host(
         step = _plan_unit(host, unit, survey)
         if upgrade and step.running:
             step.action = max(step.action, upgrade_action(unit))
+            plan.notes += host_checks.restarts_after_upgrade(unit, survey)
         outdated = upgrade or survey.get("outdated", unit.name)
         if outdated and step.running and step.action < Action.RESTART:
             plan.notes.append(

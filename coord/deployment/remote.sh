@@ -46,6 +46,12 @@ survey() {
   if /opt/coord/bin/python -I -c 'import coord' 2>/dev/null; then
     # An installation by hand makes the record outdated.
     [[ /opt/coord/bin/coordd -nt $state/package ]] || fact host package "$(cat "$state/package")"
+  else
+    # An agent that the directory lacks needs its database's library for the new Python too.
+    for name in /opt/coord/lib/*/site-packages; do
+      [[ ! -d $name/psycopg ]] || fact library postgres lost
+      [[ ! -d $name/pymysql ]] || fact library mariadb lost
+    done
   fi
   while read -r unit _; do
     set -- "$@" unit "$unit"
