@@ -224,7 +224,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk"
-          description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk, or replace the node."
+          description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk. If the other nodes wait for theirs too, restart none of them."
 
       - alert: CoordSnapshotFails
         expr: coord_snapshot_failed == 1

@@ -1,7 +1,7 @@
 """The standard gRPC health service (grpc.health.v1). A service name reports SERVING when:
 
     "" and each API service    the node serves calls and is not stopping
-    "coord.quorum"             the node is in contact with a majority, and its disk is not stalled
+    "coord.quorum"             the node follows a majority, or waits for disks together with it
     "coord.leader"             the same, and the node is the Raft leader
 
 The status is computed from the node's current state for each request, so it cannot go stale.
