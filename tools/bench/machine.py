@@ -40,6 +40,7 @@ def describe_commit() -> str:
 def list_versions() -> dict[str, str]:
     kazoo = "from importlib.metadata import version; print(version('kazoo'))"
     outputs = {
+        "coord": version("coord"),
         "grpcio": version("grpcio"),
         "etcd": _run(etcd.find_newest(), "--version"),
         "ZooKeeper": " ".join(

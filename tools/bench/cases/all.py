@@ -21,7 +21,7 @@ from coord.errors import ConfigError
 from tools.bench import machine
 from tools.bench.process_stats import MachineLoad
 from tools.bench.publish.pages import add_published, render
-from tools.bench.publish.parts import PARTS, STAGES, Part, load_records, save_record, select_parts
+from tools.bench.publish.parts import PARTS, Part, load_records, save_record, select_parts
 from tools.bench.report import print_progress
 from tools.bench.systems.patroni import cluster as patroni
 from tools.bench.systems.registry import PEER_CLUSTERS, install_peers
@@ -38,12 +38,9 @@ async def measure(quick: bool, out: Path | None = None, only: str = "") -> dict[
     if unknown := [name for name in names if not select_parts(name)]:
         raise ConfigError(f"unknown part: {', '.join(unknown)}; choose from {', '.join(PARTS)}")
     context = prepare(out, quick=quick and bool(chosen))
-    succeeded: dict[str, bool] = {}
-    for stage in STAGES:
-        parts = [part for part in stage if part.name in chosen]
-        async with asyncio.TaskGroup() as group:
-            tasks = {part.name: group.create_task(run_part(part, out, context)) for part in parts}
-        succeeded |= {name: task.result() for name, task in tasks.items()}
+    succeeded = {
+        name: await run_part(PARTS[name], out, context) for name in PARTS if name in chosen
+    }
     records = add_published(load_records(out))
     return {
         "failed_parts": [name for name, success in succeeded.items() if not success],

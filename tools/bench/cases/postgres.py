@@ -3,7 +3,8 @@
 Downtime runs from the kill to the first commit on the next primary. Each round kills the server
 alone, all processes of its host, and the host and the cluster leader. Every second round also kills
 the cluster leader alone. The trials mostly wait, so all groups run at once. Each starts no further
-trial after --seconds.
+trial after --seconds. Replication is asynchronous. After a failed attempt, the client waits for 2 %
+of the downtime so far, so a downtime is measured at most that much too long.
 """
 
 import asyncio

@@ -22,71 +22,54 @@ class Part(NamedTuple):
         return [*self.command.split(), *(["--quick", *self.quick.split()] if quick else [])]
 
 
-SHORT = "--times 130,25,55,70"
 FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3 --rounds 1"
-STAGES = (
-    (Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),),
-    (Part("callers-mysql", "callers --only mysql", 300),),
-    (Part("callers-grpc", "callers --only grpc", 120),),
-    (Part("callers-http", "callers --only http", 140),),
-    (
-        Part("callers-patroni", "callers --only patroni", 380),
-        Part("callers-patroni-tuned", "callers --only patroni_tuned", 280),
+_PARTS = (
+    Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),
+    Part("callers-mysql", "callers --only mysql", 300),
+    Part("callers-grpc", "callers --only grpc", 120),
+    Part("callers-http", "callers --only http", 140),
+    Part("callers-patroni-tuned", "callers --only patroni_tuned", 280),
+    Part("callers-postgres", "callers --only postgres", 240),
+    *(Part(f"pools-{name}", f"pools --only {name}", 420) for name in DATABASES),
+    Part("availability-coord-postgres", "availability --only coord_postgres,load", 400),
+    Part("availability-patroni", "availability --only patroni,load", 300),
+    Part("availability-single-postgres", "availability --only single_postgres,load", 200),
+    Part("availability-coord-mariadb", "availability --only coord_mariadb,load", 800),
+    Part("availability-single-mariadb", "availability --only single_mariadb,load", 300),
+    Part("hosts-coord-postgres", "availability --only coord_postgres,hosts", 300),
+    Part("hosts-patroni", "availability --only patroni,hosts", 300),
+    Part("hosts-single-postgres", "availability --only single_postgres,hosts", 300),
+    Part("hosts-coord-mariadb", "availability --only coord_mariadb,hosts", 300),
+    Part("hosts-single-mariadb", "availability --only single_mariadb,hosts", 300),
+    Part("quorum", "quorum", 220),
+    Part("regions", "regions", 200),
+    Part("outage", "outage", 440),
+    Part("failovers", "failovers", 265),
+    Part("writes", "writes --peers etcd,zookeeper", 90),
+    Part("writes-tls", "writes --peers etcd --tls --rounds 11", 180),
+    Part("locks", "locks --tls", 110),
+    Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),
+    Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),
+    Part(
+        "members-20000",
+        f"members --peers etcd --tls {MANY} --seconds 20",
+        150,
+        "--members 600 --streams 6 --lease 3000 --seconds 3",
     ),
-    (Part("callers-postgres", "callers --only postgres", 240),),
-    *((Part(f"pools-{name}", f"pools --only {name}", 240),) for name in DATABASES),
-    (Part("availability-coord-postgres", "availability --only coord_postgres,load", 400),),
-    (Part("availability-patroni", "availability --only patroni,load", 300),),
-    (Part("availability-single-postgres", "availability --only single_postgres,load", 200),),
-    (Part("availability-coord-mariadb", "availability --only coord_mariadb,load", 800),),
-    (Part("availability-single-mariadb", "availability --only single_mariadb,load", 300),),
-    (Part("hosts-coord-postgres", "availability --only coord_postgres,hosts", 300),),
-    (Part("hosts-patroni", "availability --only patroni,hosts", 300),),
-    (Part("hosts-single-postgres", "availability --only single_postgres,hosts", 300),),
-    (Part("hosts-coord-mariadb", "availability --only coord_mariadb,hosts", 300),),
-    (Part("hosts-single-mariadb", "availability --only single_mariadb,hosts", 300),),
-    (Part("postgres", "postgres", 450),),
-    (Part("quorum", "quorum", 220),),
-    (Part("regions", "regions", 200),),
-    (Part("outage", "outage", 440),),
-    (Part("failovers", "failovers", 265),),
-    (Part("writes", "writes --peers etcd,zookeeper", 90),),
-    (Part("writes-tls", "writes --peers etcd --tls --rounds 11", 180),),
-    (Part("locks", "locks --tls", 110),),
-    (Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),),
-    (Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),),
-    (
-        Part(
-            "members-20000",
-            f"members --peers etcd --tls {MANY} --seconds 20",
-            150,
-            "--members 600 --streams 6 --lease 3000 --seconds 3",
-        ),
-    ),
-    (
-        Part("failover-1s", "failover --rounds 10", 30, FEW),
-        Part("failover-leader-1s", "failover-leader --rounds 10", 35, FEW),
-        Part("leader-kill-1s", "leader-kill --rounds 10", 45, FEW),
-    ),
-    (Part("failover-130ms", f"failover {SHORT} --rounds 10", 15, FEW),),
-    (Part("failover-leader-130ms", f"failover-leader {SHORT} --rounds 10", 20, FEW),),
-    (Part("leader-kill-130ms", f"leader-kill {SHORT} --rounds 10", 20, FEW),),
-    (Part("witness", "witness", 30),),
-    (Part("switchover", "switchover --rounds 30", 20, FEW),),
-    (Part("slots", "slots --rounds 3", 15, FEW),),
-    (Part("commit", "commit --quick", 5),),
-    (Part("cli", "cli", 20),),
-    (Part("cli-tls", "cli --tls", 20),),
-    (Part("idle", "idle --quick", 15),),
-    (Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),),
-    (Part("recovery", "recovery", 300, "--members 60"),),
-    (Part("starved", "starved", 400, SMALL),),
-    (Part("growth", "growth", 70),),
+    Part("witness", "witness", 30),
+    Part("switchover", "switchover --rounds 30", 20, FEW),
+    Part("slots", "slots --rounds 3", 15, FEW),
+    Part("commit", "commit --quick", 5),
+    Part("idle", "idle --quick", 15),
+    Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),
+    Part("recovery", "recovery", 300, "--members 60"),
+    Part("starved", "starved", 400, SMALL),
+    Part("growth", "growth", 70),
 )
-"""The stages run one after another. Parts share a stage only if they mostly wait."""
-PARTS = {part.name: part for stage in STAGES for part in stage}
+PARTS = {part.name: part for part in _PARTS}
+"""In the order in which they run."""
 
 
 def select_parts(name: str) -> list[str]:

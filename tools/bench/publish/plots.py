@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import NullFormatter, StrMethodFormatter
 
 from tools.bench.publish.parts import Records
-from tools.bench.publish.tables import GROWTH_ROWS, Result, get, postgres_setups
+from tools.bench.publish.tables import GROWTH_ROWS, get
 from tools.bench.report import TITLES
 
 OWN, OTHER = "#0072b2", "#d55e00"
@@ -38,43 +38,20 @@ def draw_distributions(axes: Axes, samples_s: Mapping[str, Sequence[float]]) -> 
     axes.grid(axis="x", alpha=0.3)
 
 
-def draw_grid(rows: Mapping[str, Mapping[str, Result]], events: Mapping[str, str]) -> Figure:
-    """Draw a panel for each row and event. `events` maps titles to the names of results."""
-    figure = Figure(figsize=(10, 2.5 * len(rows)), layout="constrained")
-    panels = figure.subplots(len(rows), len(events), sharex="row", sharey="row", squeeze=False)
-    for row, (prefix, systems) in zip(panels, rows.items(), strict=True):
-        for axes, (event, name) in zip(row, events.items(), strict=True):
-            scale = 0.001 if name.endswith("_ms") else 1
-            samples_s = {
-                title: [scale * value for value in one.get(f"{name}_samples", ())]
-                for title, one in systems.items()
-            }
-            draw_distributions(axes, samples_s)
-            axes.set_title(prefix + event, fontsize="medium")
-    return figure
-
-
 def draw_failovers(records: Records) -> Figure | None:
-    if "failovers" not in records:
+    if not (systems := get(records, "failovers", "same_lease")):
         return None
-    rows = {
-        prefix: {
-            f"{TITLES.get(name, name)}, {one['lease']}": one
-            for name, one in get(records, "failovers", setting).items()
+    events = {"Primary killed": "failover_ms", "Primary and leader killed": "failover_leader_ms"}
+    figure = Figure(figsize=(10, 2.5), layout="constrained")
+    panels = figure.subplots(1, len(events), sharex=True, sharey=True, squeeze=False)
+    for axes, (event, key) in zip(panels.flat, events.items(), strict=True):
+        samples_s = {
+            TITLES.get(name, name): [value / 1000 for value in one.get(f"{key}_samples", ())]
+            for name, one in systems.items()
         }
-        for setting, prefix in (("same_lease", "Same lease: "), ("defaults", "Defaults: "))
-    }
-    events = {"primary killed": "failover_ms", "primary and leader killed": "failover_leader_ms"}
-    return draw_grid(rows, events)
-
-
-def draw_postgres(records: Records) -> Figure | None:
-    events = {
-        "Host lost": "host_s",
-        "Host and leader lost": "host_leader_s",
-        "Server killed": "server_s",
-    }
-    return draw_grid({"": postgres_setups(records)}, events) if "postgres" in records else None
+        draw_distributions(axes, samples_s)
+        axes.set_title(event, fontsize="medium")
+    return figure
 
 
 def draw_growth(records: Records) -> Figure | None:
@@ -100,7 +77,6 @@ def draw_growth(records: Records) -> Figure | None:
 
 PLOTS = {
     "failover-plot": Plot("The time of every failover, by system", draw_failovers),
-    "postgres-plot": Plot("The downtime in every PostgreSQL trial", draw_postgres),
     "growth-plot": Plot("The cost of a node by its number of sessions", draw_growth),
 }
 """By the name of their block."""

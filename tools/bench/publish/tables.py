@@ -14,7 +14,6 @@ from tools.bench.cases import (
     regions,
     starved,
 )
-from tools.bench.cases.cli import BASELINES
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -77,10 +76,10 @@ def format_setup(records: Records) -> str:
     return format_rows([*lines, ["**warning**", "this etcd is outdated"]] if outdated else lines)
 
 
-def format_failovers(records: Records, setting: str) -> str:
+def format_failovers(records: Records) -> str:
     events = ("primary killed", "primary and leader killed")
     lines = [["system", "lease", "other settings", *events, "failed trials"]]
-    for name, one in get(records, "failovers", setting).items():
+    for name, one in get(records, "failovers", "same_lease").items():
         times = (show_seconds(one, key) for key in ("failover_ms", "failover_leader_ms"))
         title = TITLES.get(name, name)
         lines.append([title, one["lease"], one["settings"], *times, str(one["stuck"])])
@@ -91,16 +90,6 @@ def show_times(result: Result, median: str = "median_ms", worst: str = "worst_ms
     if not result:
         return MISSING
     return f"{show(result[median], 'ms')} (worst {format_number(result[worst])}, n={result['n']})"
-
-
-def format_short_leases(records: Records) -> str:
-    lines = [["lease", "primary killed", "primary and leader killed", "leader killed: roles lost"]]
-    for suffix, lease in (("1s", "1 s"), ("130ms", "130 ms")):
-        kills = get(records, f"leader-kill-{suffix}")
-        times = (get(records, f"{part}-{suffix}") for part in ("failover", "failover-leader"))
-        lost = f"{kills['roles_lost']} in {kills['trials']} kills" if kills else MISSING
-        lines.append([lease, *map(show_times, times), lost])
-    return format_rows(lines)
 
 
 def format_handovers(records: Records) -> str:
@@ -122,40 +111,6 @@ def format_handovers(records: Records) -> str:
                 "owners know",
                 reassigned.format(**slots) if slots else MISSING,
             ],
-        ]
-    )
-
-
-def postgres_setups(records: Records) -> dict[str, Result]:
-    """Return the results by title."""
-    return {
-        f"{'coord' if name.startswith('coord') else 'Patroni'}, {one['settings']}": one
-        for name, one in get(records, "postgres").items()
-        if isinstance(one, dict)
-    }
-
-
-def format_postgres(records: Records) -> str:
-    setups = postgres_setups(records)
-    times = {
-        "The primary's host is lost": "host_s",
-        "The primary's host and the coordinator's leader are lost": "host_leader_s",
-        "Only the server is killed": "server_s",
-    }
-    counts = {
-        "Only the coordinator's leader is killed: primaries replaced": "lost_of",
-        "Acknowledged payments lost, all trials": "lost_transactions",
-        "Failed trials": "stuck",
-    }
-    results = setups.values()
-    return format_rows(
-        [
-            ["event", *setups],
-            *(
-                [title, *(show_seconds(one, key) for one in results)]
-                for title, key in times.items()
-            ),
-            *([title, *(str(one[key]) for one in results)] for title, key in counts.items()),
         ]
     )
 
@@ -247,26 +202,6 @@ def format_part(part: str, format_table: Callable[[Result], str]) -> Callable[[R
     return format_results
 
 
-CLI_ROWS = (
-    ("cli", "--help", ""),
-    ("cli", "status", ""),
-    ("cli-tls", "status", " with a client certificate"),
-)
-
-
-def format_cli(records: Records) -> str:
-    lines = [["command", "time", "baseline", "its time", "ratio"]]
-    for part, argument, note in CLI_ROWS:
-        name = argument.lstrip("-")
-        own, base, ratio = (
-            show(get(records, part, f"{name}_{key}"), unit)
-            for key, unit in (("ms", "ms"), ("baseline_ms", "ms"), ("ratio", ""))
-        )
-        baseline = f'`python -c "{BASELINES[argument]}"`'
-        lines.append([f"`coordctl {argument}`{note}", own, baseline, base, ratio])
-    return format_rows(lines)
-
-
 def format_idle(records: Records) -> str:
     cpu, memory = get(records, "idle", "cpu_percent"), get(records, "idle", "rss_mb")
     return format_rows([["CPU", "memory"], [show(cpu, "% of a core"), show(memory, "MB")]])
@@ -338,9 +273,7 @@ def format_roles_lost(records: Records) -> str:
 
 TABLES: Mapping[str, Callable[[Records], str]] = {
     "setup": format_setup,
-    "same-lease": lambda records: format_failovers(records, "same_lease"),
-    "defaults": lambda records: format_failovers(records, "defaults"),
-    "short-leases": format_short_leases,
+    "same-lease": format_failovers,
     "handovers": format_handovers,
     "availability": lambda records: availability.format_table(combine(records, "availability")),
     "hosts": lambda records: availability.format_table(combine(records, "hosts")),
@@ -348,7 +281,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "router-throughput": lambda records: callers.format_throughput(combine(records, "callers")),
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),
     "pools": lambda records: pools.format_table(combine(records, "pools")),
-    "postgres": format_postgres,
     "quorum": lambda records: quorum.format_table(get(records, "quorum")),
     "regions": lambda records: regions.format_table(get(records, "regions")),
     "outage": format_outage,
@@ -358,7 +290,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "overload": format_overload,
     "recovery": format_part("recovery", recovery.format_table),
     "starved": format_part("starved", starved.format_table),
-    "cli": format_cli,
     "idle": format_idle,
     "growth": format_growth,
     "headline": format_headline,
