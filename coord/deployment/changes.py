@@ -105,6 +105,8 @@ class HostChanges:
                 if step.verb == "reload":
                     self.reload_agent(unit)
             except HostError as error:
+                if not self._connection.is_open:
+                    raise
                 self._connection.call("restore", *paths)
                 for other, before in affected:
                     self.set_pending(other, before)
@@ -178,6 +180,8 @@ class HostChanges:
 
     def log(self, unit: Unit) -> str:
         """The end of the unit's log, to append to a message."""
+        if not self._connection.is_open:
+            return ""
         options = ("--lines=15", "--since=-10min", "--output=cat", "--quiet", "--no-pager")
         _, text = self._connection.try_call("run", "journalctl", f"--unit={unit.name}", *options)
         return f"\n  The log of {unit.name} on {self.name} ends:\n{last_lines(text)}" * bool(text)

@@ -61,12 +61,18 @@ def _fill(draft: Path, first: Host, connect: Callable[[Host], Connection]) -> li
     config = load_config(draft / CLUSTER_FILE)
     complete = True
     for name, ssh in inventory.read(draft / DEPLOY_FILE, config).hosts.items():
+        connection = None
         try:
             if name != done:
-                _copy_files(connect(Host(name, ssh, ())), draft, notes)
+                _copy_files(connection := connect(Host(name, ssh, ())), draft, notes)
         except HostError as error:
+            if connection and not connection.is_open:
+                raise  # The host exists, so another run can copy its files.
             complete = False
-            notes.append(f"the files of {name} are missing; add them as for a new host. {error}")
+            notes.append(
+                f"the files of {name} are missing; add them as for a new host, or delete the new "
+                f"directory and run this again. {error}"
+            )
     (draft / ".gitignore").write_text(IGNORED)
     for folder in draft.glob("services/*"):
         (folder / ".gitignore").write_text(IGNORED_SECRETS)

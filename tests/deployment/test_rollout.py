@@ -49,7 +49,7 @@ class Site:
 
         unit = Unit("agent", "job", (FILE,), group="job", member=name)
         step = Step(unit, True, Action.NONE, [("job", name)], action, [FILE])
-        connection = SimpleNamespace(call=call, try_call=lambda *_: (0, ""))
+        connection = SimpleNamespace(call=call, try_call=lambda *_: (0, ""), is_open=True)
         return HostChanges(connection, HostPlan(Host(name, name, (unit,)), steps=[step]), None, {})
 
     def deploy(self, action, names="abc"):
@@ -87,7 +87,8 @@ class SdkSite(Site):
 
         plan = super().host(name, action).plan
         plan.steps[0].unit = replace(plan.steps[0].unit, sdk=True, idle_standbys=True)
-        return HostChanges(SimpleNamespace(call=call, try_call=status), plan, None, {})
+        connection = SimpleNamespace(call=call, try_call=status, is_open=True)
+        return HostChanges(connection, plan, None, {})
 
 
 @pytest.fixture
@@ -193,3 +194,21 @@ def test_a_program_whose_standbys_are_drained_restarts_only_with_consent(sdk_sit
     with pytest.raises(click.exceptions.Exit):
         sdk_site.deploy(Action.RESTART)
     assert sdk_site.new == set("bc")
+
+
+def test_a_restart_that_an_interrupted_run_has_begun_is_waited_for(site):
+    restart = site.group.appointments.add(act="restart", begun=True)
+    with pytest.raises(gate.NotHealthy, match="still being restarted"):
+        site.deploy(Action.RECONFIGURE)
+    restart.begun = False
+    site.deploy(Action.RECONFIGURE)
+
+
+def test_in_failsafe_mode_a_primary_restarts_only_if_a_member_has_registered(sdk_site):
+    sdk_site.group.spec.failsafe.seconds = 600
+    with pytest.raises(gate.NotHealthy, match="none would become primary"):
+        sdk_site.deploy(Action.RESTART)
+    assert "a restart" not in sdk_site.calls
+    sdk_site.group.failsafe.successors.add(member="b", state="reachable")
+    sdk_site.deploy(Action.RESTART)
+    assert "a restart" in sdk_site.calls

@@ -126,6 +126,27 @@ def test_a_go_program_passes_a_drill_and_an_update_to_200_mb(site):
     site.drill_and_update(lambda: os.truncate(program, 200 << 20))
 
 
+def test_a_python_program_is_updated_in_failsafe_mode(site):
+    script = site.add_from_guide()
+    edit(site.directory / "cluster.toml", "[[group]]", '[[group]]\nfailsafe = "10m"')
+    site.run("deploy")
+    standby, primary = site.members()
+    edit(script, "in term", "with term")
+    site.run("deploy")
+    assert list(site.members()) == [primary, standby]
+
+
+def test_a_primary_that_could_not_return_in_failsafe_mode_is_not_restarted(site):
+    program = site.add_go()
+    site.run("deploy")
+    *_, primary = site.members().items()
+    edit(site.directory / "cluster.toml", "[[group]]", '[[group]]\nfailsafe = "10m"')
+    os.truncate(program, program.stat().st_size + 1)
+    output = site.run("deploy --yes --timeout 20s", code=1)
+    assert primary in site.members().items()
+    assert "set the group's failsafe" in " ".join(output.split())
+
+
 @pytest.mark.parametrize(
     "fault",
     [f"raise OSError('no ledger')\n{WORK}", f"{WORK}    raise OSError('no ledger')\n"],

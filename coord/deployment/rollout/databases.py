@@ -138,11 +138,7 @@ def change_agents_password(site: Site, service: str) -> None:
     with closing(site.gate()) as gate:
         gate.members = members
         gate.wait()
-        if not pending.exists():
-            with all_or_nothing() as edits:
-                _ignore_secrets(edits, site, service)
-                edits.create(pending, _new_password(), secret=True)
-        new = read_text(pending)
+        new = _pending_password(site, service, pending)
         old = [line for line in lines if line != new]
         for step in ([*old, new], [new, *old], [new])[lines[0] == new :]:
             # A standby of PostgreSQL has the old password until it has replayed the change.
@@ -154,12 +150,18 @@ def change_agents_password(site: Site, service: str) -> None:
 
 
 def change_application_password(site: Site, service: str) -> None:
-    """The files come first, so that the server never has a password that nobody knows."""
+    """Until the server has it, the new password is in a file that is not deployed."""
     _agents(site, service)
     folder = site.directory / ServicePaths(service).source
-    old, new = read_text(folder / APP_PASSWORD).strip(), _new_password()
+    old, pending = read_text(folder / APP_PASSWORD).strip(), folder / f".new-{APP_PASSWORD}"
     deploy_hosts(site)
-    database, secret = open_database(site, service), scram_secret(new)
+    database, new = open_database(site, service), _pending_password(site, service, pending)
+    secret = scram_secret(new)
+    site.console.log("changing the password; if that fails, run this command again")
+    if database.kind == "postgres":
+        database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
+    else:
+        database.execute(f"ALTER USER `{database.name}` IDENTIFIED BY '{new}'")
     stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])SCRAM-SHA-256\$[^"']+""")
     with all_or_nothing() as edits:
         for path in (folder / "first.sql", folder / "users.txt"):
@@ -167,11 +169,7 @@ def change_application_password(site: Site, service: str) -> None:
                 text = read_text(path).replace(f"BY '{old}'", f"BY '{new}'")
                 edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
         edits.replace(folder / APP_PASSWORD, f"{new}\n")
-    site.console.log("changing the password; if that fails, run this command again")
-    if database.kind == "postgres":
-        database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
-    else:
-        database.execute(f"ALTER USER `{database.name}` IDENTIFIED BY '{new}'")
+    pending.unlink()
     deploy_hosts(site)
 
 
@@ -203,5 +201,10 @@ def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
             )
 
 
-def _new_password() -> str:
-    return SystemRandomSource().token(16).hex()
+def _pending_password(site: Site, service: str, file: Path) -> str:
+    """A new one, or that of an interrupted run."""
+    if not file.exists():
+        with all_or_nothing() as edits:
+            _ignore_secrets(edits, site, service)
+            edits.create(file, SystemRandomSource().token(16).hex(), secret=True)
+    return read_text(file)

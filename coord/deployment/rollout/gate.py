@@ -209,6 +209,17 @@ class HealthGate:
         able = any(m.state == "live" and not (m.drained or m.nofailover) for m in group.members)
         return self._unserved(name, 1) if able and not held else ""
 
+    def why_never_granted(self, name: str) -> str:
+        """Why a primary that stops would have no successor, not even after its own return."""
+        group = self.group(name)
+        states = {one.state for one in group.failsafe.successors} - {"no_session", "unregistered"}
+        if states or not group.spec.failsafe.ToMilliseconds():
+            return ""
+        return (
+            f"no member of {name} has registered for failsafe mode, so none would become primary "
+            f"again; if its SDK lacks that mode, set the group's failsafe to 0s"
+        )
+
     def _unserved(self, name: str, needed: int) -> str:
         """The deployment may have lowered the number of slots."""
         group = self.group(name)

@@ -395,6 +395,9 @@ class Rollout:
                 for name in step.members if step.action is Action.RECONFIGURE else ():
                     if not self._gate.member(name).HasField("restart_pending"):
                         yield f"{'/'.join(name)} has not reported whether it needs a restart"
+                    appointments = self._gate.group(name[0]).appointments
+                    if any(one.act == "restart" and one.begun for one in appointments):
+                        yield f"{name[0]} is still being restarted"
 
         self._gate.wait(unknown)
         pending = [pair for task in tasks for pair in self._pending(task.step)]
@@ -431,6 +434,7 @@ class Rollout:
         gate, (name,) = self._gate, task.step.members
         gate.wait()
         if self._owns(task.step):
+            gate.wait(lambda: [gate.why_never_granted(name[0])])
             group = gate.group(name[0])
             others = (one for one in group.members if one.id != name[1] and one.state == "live")
             if all(one.ineligible or one.nofailover or one.drained for one in others):

@@ -1,0 +1,85 @@
+"""What commands report and leave behind when a connection breaks in the middle of their work."""
+
+import shutil
+from unittest.mock import Mock
+
+import pytest
+
+from coord.deployment import recovery
+from coord.deployment.changes import HostChanges
+from coord.deployment.directory import load
+from coord.deployment.model import Host, Unit
+from coord.deployment.plan import Action, HostPlan, Step
+from coord.deployment.rollout import databases
+from coord.deployment.ssh import HostError
+from tests.support.directories import coordctl
+
+pytestmark = pytest.mark.slow
+
+
+class Breaking:
+    """A connection that is lost during the call with this word."""
+
+    def __init__(self, word):
+        self.word, self.is_open = word, True
+
+    def call(self, *words, payload=None):
+        if not self.is_open:
+            raise HostError("it has not begun")
+        if self.word in words:
+            self.is_open = False
+            raise HostError("it may have begun")
+
+    try_call = call
+
+
+@pytest.fixture
+def shop(tmp_path):
+    coordctl(tmp_path, "init shop 127.0.0.1 127.0.0.2 127.0.0.3")
+    return tmp_path / "shop"
+
+
+@pytest.mark.parametrize(("word", "method"), [("reload", "apply"), ("restart", "restart")])
+def test_the_error_is_about_the_operation_that_was_cut_off(word, method):
+    step = Step(Unit("agent", "db", ()), True, Action.NONE, [], action=Action.RELOAD)
+    host = HostChanges(Breaking(word), HostPlan(Host("n1", "n1", ()), steps=[step]), None, {})
+    with pytest.raises(HostError, match="may have begun"):
+        getattr(host, method)(step)
+
+
+def test_a_recovery_leaves_out_only_a_host_that_it_cannot_connect_to(shop, monkeypatch):
+    def copy_files(connection, draft, notes):
+        connection.call("n2")
+        shutil.copytree(shop, draft, dirs_exist_ok=True, ignore=shutil.ignore_patterns("ca.key"))
+        return "n1"
+
+    def connect(host):
+        if host.name == lost:
+            raise HostError("no route")
+        return Breaking(host.name)
+
+    monkeypatch.setattr(recovery, "_copy_files", copy_files)
+    target, first, lost = shop.with_name("new"), Host("n1", "n1", ()), ""
+    with pytest.raises(HostError, match="may have begun"):
+        recovery.recover_directory(target, first, connect)
+    lost = "n2"
+    [note] = recovery.recover_directory(target, first, connect)
+    assert "n2 are missing" in note
+
+
+def test_no_password_is_deployed_that_the_server_may_lack(shop, monkeypatch):
+    coordctl(shop, "service add db --database postgres --router 6432 --pool-transactions")
+    site, before = Mock(directory=shop, load=lambda: load(shop)), load(shop).hosts
+    server = Mock(kind="postgres", execute=Mock(side_effect=[HostError("lost"), None]))
+    server.name = "db"
+    monkeypatch.setattr(databases, "open_database", lambda *_: server)
+    monkeypatch.setattr(databases, "deploy_hosts", Mock())
+    with pytest.raises(HostError):
+        databases.change_application_password(site, "db")
+    assert load(shop).hosts == before
+
+    folder = shop / "services/db"
+    pending = (folder / ".new-app-password").read_text()
+    databases.change_application_password(site, "db")
+    assert (folder / "app-password").read_text().strip() == pending
+    assert (folder / "users.txt").read_text().split('"')[3] in server.execute.call_args.args[0]
