@@ -130,7 +130,10 @@ def _compare_group(
 ) -> None:
     section, group = f"group[{name}]", cluster.groups.get(name)
     if name in cluster.deleting:
-        remedy = "remove the section, or run `coordctl config apply` once the group is gone"
+        remedy = (
+            f"remove the section, or run `coordctl config apply` once the group is gone; if its "
+            f"members have certainly stopped, `coordctl group delete {name} --now` ends the wait"
+        )
         plan.differences.append(
             Difference(section, PRESENT, "being deleted", Action.MANUAL, remedy)
         )

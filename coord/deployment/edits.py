@@ -83,6 +83,16 @@ class Edits:
             self._undo.callback(write_atomically, path, old, mode=mode, shared_directory=True)
         self.reserve(*paths)
 
+    def copy(self, source: Path, target: Path) -> None:
+        """A file or a folder, with its modes and links."""
+        if source.is_dir() and not source.is_symlink():
+            self.folder(target, stat.S_IMODE(source.stat().st_mode))
+            for entry in source.iterdir():
+                self.copy(entry, target / entry.name)
+        else:
+            self.reserve(target)
+            shutil.copy(source, target, follow_symlinks=False)
+
     def move(self, path: Path, folder: Path) -> None:
         """Does nothing if there is no such file or folder."""
         if os.path.lexists(path):

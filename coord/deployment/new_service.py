@@ -29,7 +29,7 @@ from coord.deployment.layout import (
 )
 from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
-from coord.deployment.removal import kept_secrets, restore_settings
+from coord.deployment.removal import kept_secrets, restore_files, restore_settings
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
@@ -52,6 +52,8 @@ def add_service(
         addresses, new_hosts = _choose_hosts(deployment, config, wanted)
         if service.database == "mysql" and any(":" in one for one in addresses.values()):
             raise ConfigError("MySQL cannot clone from an IPv6 address: give the hosts DNS names")
+        names_files = any(service.paths.etc in word for word in service.command)
+        lacks_files = names_files and not (directory / service.paths.source).exists()
         _write_folder(edits, directory, config, service, addresses)
         hosts = list(addresses)
         listed = inventory.Service(service.name, tuple(hosts), (), ())
@@ -62,6 +64,7 @@ def add_service(
         edits.append(directory / DEPLOY_FILE, "".join(sections))
         if returns := bool(kept_secrets(directory, service.name, service.database, {})):
             restore_settings(edits, directory, service.name, service.database)
+        copied = (returns or lacks_files) and restore_files(edits, directory, service.name)
         try:
             agent, *_ = load(directory).units(service.name, "agent").values()
         except ConfigError as error:
@@ -72,6 +75,8 @@ def add_service(
             f"{service.name} was removed earlier, and continues with its passwords, its server's "
             f"settings, and any data that its hosts have kept"
         )
+    elif copied:
+        warnings.append(f"{service.name} was removed earlier, and has its former files again")
     return addresses, warnings
 
 

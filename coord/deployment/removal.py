@@ -1,5 +1,6 @@
 """Takes a service out of a cluster's directory."""
 
+import os
 import re
 import tomllib
 from pathlib import Path
@@ -15,7 +16,10 @@ from coord.deployment.layout import (
     CERTS,
     CLUSTER_FILE,
     DEPLOY_FILE,
+    DROP_INS,
+    HOSTS,
     LAST_PRIMARY_FILE,
+    ROUTER_KEYS,
     ServicePaths,
 )
 from coord.errors import ConfigError
@@ -74,6 +78,21 @@ def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> Non
                 for key, value in table.items():
                     if key not in of_hosts and file[kind].get(key) != value:
                         file[kind][key] = value
+
+
+def restore_files(edits: Edits, directory: Path, name: str) -> bool:
+    """Copies the operator's own files of a removed service, such as its program, into the folder
+    that was generated for it again. Returns whether there were any."""
+    if not (kept := last_removal(directory, name)):
+        return False
+    folder, copied = directory / ServicePaths(name).source, False
+    generated = {HOSTS, AGENT_FILE, LAST_PRIMARY_FILE, *DROP_INS.values(), *ROUTER_KEYS.values()}
+    for top in (folder, *(folder / HOSTS).iterdir()):
+        for source in (kept / top.relative_to(directory)).glob("*"):
+            if source.name not in generated and not os.path.lexists(top / source.name):
+                edits.copy(source, top / source.name)
+                copied = True
+    return copied
 
 
 def remove_service(directory: Path, name: str) -> Path:

@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from coord.config.load import read_text
 from coord.deployment.edits import all_or_nothing
-from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE
+from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
 from coord.errors import ConfigError
 from coord.system.files import write_atomically
 
@@ -76,6 +76,16 @@ def rename_cluster(directory: Path, new_id: str, ancestors: Iterable[str]) -> No
                 edits.replace(path, new)
         with edits.document(directory / CLUSTER_FILE) as file:
             file.setdefault("cluster", {})["id"] = new_id
+
+
+def forget_ancestors(directory: Path, cluster_id: str) -> None:
+    """A cluster that starts without data has none, so its members must name its own id."""
+    with all_or_nothing() as edits:
+        for path in directory.glob(f"services/*/{HOSTS}/*/{AGENT_FILE}"):
+            with edits.document(path) as file:
+                named = file.get("member", {}).get("cluster", "").partition("/")[0]
+                if first_id(named) == first_id(cluster_id):
+                    file["member"]["cluster"] = cluster_id
 
 
 def last_restore(directory: Path) -> Record:

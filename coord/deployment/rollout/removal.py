@@ -7,18 +7,26 @@ from pathlib import Path
 
 from coord.api.v1 import admin_pb2
 from coord.config import load
-from coord.config.load import parse
+from coord.config.load import parse, read_text
 from coord.deployment import removal
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import toml
 from coord.deployment.layout import DATABASES, ServicePaths
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import check_cluster
+from coord.deployment.restore.record import forget_ancestors
 from coord.deployment.rollout import last_primary
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.session import deploy_hosts
 from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.survey import CLUSTER_FILE, Survey, main_file, state_marker, unit_named
+from coord.deployment.survey import (
+    CLUSTER_FILE,
+    Survey,
+    data_marker,
+    main_file,
+    state_marker,
+    unit_named,
+)
 from coord.errors import ConfigError, NotFound, Unavailable
 
 Placed = tuple[Host, Unit]
@@ -36,6 +44,8 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
             refuse([one for host in surveys for one in _kept_data(site, host, name, kept)])
         if not (kept / removal.UNDEPLOYED).exists():
             return [f"Nothing to change: {name} is already removed."]
+    if not deployed and any(surveys[host].get("exists", data_marker(unit)) for host, unit in units):
+        _refuse_if_uninstalled(site, surveys)
     if units:
         with closing(site.gate()) as gate:
             if deployed:
@@ -67,14 +77,32 @@ def _kept_data(site: Site, host: Host, name: str, kept: Path) -> Iterator[str]:
         file = AgentFile(kept / paths.source, host.name).values
         folders += [file[kind].get("data", "") for kind in DATABASES if kind in file]
         folders.append(file.get("agent", {}).get("state", ""))
-    script = (
-        'for one; do [ -z "$(find -H "$one" -xdev -type f -print -quit)" ] || echo "$one"; done'
-    )
-    if found := site.connect(host).call("run", "sh", "-c", script, "sh", *folders).splitlines():
+    if found := _with_files(site, host, folders):
         yield (
             f"{host.name}: {name} was already removed without its data; delete them there by "
             f"hand: {', '.join(found)}"
         )
+
+
+def _refuse_if_uninstalled(site: Site, surveys: dict[Host, Survey]) -> None:
+    """The nodes' data record which copy of a database is the newest, so neither changes alone."""
+    storage = parse(read_text(site.load().config_path), Path(CLUSTER_FILE)).storage.dir
+    refuse(
+        [
+            f"{host.name}: coord was uninstalled without its data; run `coordctl deploy` first, "
+            f"or delete {folder} there by hand"
+            for host, survey in surveys.items()
+            if not survey.get("text", CLUSTER_FILE) and any(u.kind == "node" for u in host.units)
+            for folder in _with_files(site, host, [str(storage / host.name)])
+        ]
+    )
+
+
+def _with_files(site: Site, host: Host, folders: list[str]) -> list[str]:
+    script = (
+        'for one; do [ -z "$(find -H "$one" -xdev -type f -print -quit)" ] || echo "$one"; done'
+    )
+    return site.connect(host).call("run", "sh", "-c", script, "sh", *folders).splitlines()
 
 
 def _remove_from_cluster(
@@ -109,6 +137,8 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
     """Returns the lines of its result."""
     surveys = _survey(site, hosts)
     units = _units(surveys)
+    if delete_data:
+        _refuse_if_uninstalled(site, surveys)
     refuse(
         [
             f"{host.name}: it runs {unit.name}, which was installed by hand; stop and disable it"
@@ -138,6 +168,8 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
             lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
             for host in hosts:
                 site.connect(host).call("uninstall")
+            if delete_data:
+                forget_ancestors(site.directory, load(site.load().config_path).cluster.id)
     return [*lines, f"Removed coord from {', '.join(host.name for host in hosts)}."]
 
 
