@@ -145,8 +145,8 @@ def plan_host(
 
     digest, *databases = survey.get("host", "package").split() or [""]
     upgrade = digest != package.digest
-    missing = {unit.database for unit in host.units if unit.database} - set(databases)
-    missing |= set(survey.facts.get("library", {}))
+    needed = {*(unit.database for unit in host.units), *survey.facts.get("library", {})}
+    missing = needed - {"", *databases}
     if upgrade or missing:
         plan.install = " ".join([package.digest, *sorted({*databases, *missing})])
         plan.problems += host_checks.check_installation(survey, package)
