@@ -169,7 +169,7 @@ async def start_node(
         reload = reload_due.set
         stack.callback(asyncio.create_task(_reload_when(reload_due, parts)).cancel)
         disk.measure_space_for(threading.get_ident())
-        stack.callback(asyncio.create_task(_measure_space(disk)).cancel)
+        stack.callback(asyncio.create_task(_measure_space(disk, engine)).cancel)
 
         async def run() -> None:
             await wait_for_other_nodes(coordinator, guard)
@@ -208,13 +208,14 @@ async def _reload_when(due: asyncio.Event, parts: _Parts) -> None:
             log.exception("could not reload the configuration")
 
 
-async def _measure_space(disk: SystemDisk) -> None:
+async def _measure_space(disk: SystemDisk, engine: SyncObjEngine) -> None:
     """A leader that is low on space allows the others little more than SPACE_CHECK_S to notice that
-    they are too, so a measurement must be much younger than that."""
+    they are too, so the engine must use each measurement at once."""
     while True:
-        await asyncio.sleep(SPACE_CHECK_S / 8)
+        await asyncio.sleep(SPACE_CHECK_S)
         with suppress(OSError):  # A disk that fails stops the node at its next sync.
             await asyncio.to_thread(disk.measure_space_for, threading.get_ident())
+        engine.expire_space_check()
 
 
 def _open_identity(

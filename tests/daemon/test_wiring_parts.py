@@ -14,6 +14,7 @@ from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node
 from coord.daemon import wiring
 from coord.daemon.local import LocalCluster
+from coord.engine.raft import disk_health
 from coord.errors import ConfigError, StorageError, Unavailable
 from coord.limits.descriptors import connection_limits
 from coord.store.v1.peer_pb2 import Hello
@@ -292,3 +293,14 @@ async def test_a_port_that_was_taken_at_the_last_moment_is_worth_a_restart(parts
     with pytest.raises(kind, match="cannot listen"):
         await wiring.start_node(await parts.configure(), "n1")
     parts.server.stop.assert_called_once_with()
+
+
+async def test_the_engine_uses_each_measurement_of_the_free_space(parts, monkeypatch):
+    monkeypatch.setattr(disk_health, "SPACE_CHECK_S", 3600)
+    async with await wiring.start_node(await parts.configure(), "n1") as node:
+        await until(lambda: node.coordinator.leading)
+        health = parts.made["SyncObjEngine"]._health
+        assert not health.space
+        low = SimpleNamespace(f_bavail=32, f_frsize=1 << 20, f_files=0)
+        monkeypatch.setattr("os.fstatvfs", lambda _: low)
+        await until(lambda: health.space)

@@ -38,6 +38,9 @@ class DiskHealth:
 
     # ---- space ----
 
+    def expire_space_check(self) -> None:
+        self._space_due_s = -inf
+
     def check_space(self) -> None:
         now_s = self._clock.engine_s()
         if now_s < self._space_due_s:

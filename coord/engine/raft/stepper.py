@@ -141,6 +141,10 @@ class Stepper(ABC):
         with _EngineContext(self):
             self._replicator.core.expire_election_timer()
 
+    def expire_space_check(self) -> None:
+        """Has the next step read the disk's free space."""
+        self._health.expire_space_check()
+
     # ---- inputs ----
 
     def propose(self, command: bytes) -> int:
