@@ -56,7 +56,10 @@ def test_the_headline_counts_failures_for_one_event():
     coord = {"postgres_sessions": {"switchover": {"failed": 60, "events": 20}}}
     patroni = {"patroni_tuned": {"switchover": {"failed": 60, "events": 5}}}
     table = TABLES["headline"](
-        {"callers-postgres-sessions": make_record(coord), "callers-patroni": make_record(patroni)}
+        {
+            "callers-postgres-sessions": make_record(coord),
+            "callers-patroni-tuned": make_record(patroni),
+        }
     )
     assert "switchover | 3 requests | 12 requests | tuned Patroni behind plain HAProxy |" in table
     assert "survives | not measured | not measured |" in table
