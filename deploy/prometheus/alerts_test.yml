@@ -227,7 +227,7 @@ tests:
           - exp_labels: {severity: critical, job: coord, instance: n1}
             exp_annotations:
               summary: n1 has waited 32s for its disk
-              description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk, or replace the node."
+              description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk. If the other nodes wait for theirs too, restart none of them."
       - {eval_time: 1m, alertname: CoordSnapshotFails}
       - eval_time: 4m
         alertname: CoordSnapshotFails
