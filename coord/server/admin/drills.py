@@ -280,7 +280,9 @@ class Drills:
 
     async def _watch_new_primary(self, group: GroupName, new: str, lease_ms: int) -> str:
         """Watches the new primary for one lease. Returns the problem, or "" if there was none."""
-        for _ in range(0, lease_ms, POLL_INTERVAL_MS):
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + lease_ms / 1000
+        while True:
             owner = self._coordinator.state.owner_of(group)
             if owner is None or owner.member != new:
                 last = self._coordinator.state.history[group][-1]
@@ -291,8 +293,9 @@ class Drills:
             facts = self._coordinator.facts(owner.handle)
             if facts is not None and facts.report.health != HEALTHY:
                 return f"{new} reports itself unhealthy: {facts.report.detail or 'no reason given'}"
+            if loop.time() >= end_s:
+                return ""
             await asyncio.sleep(POLL_INTERVAL_MS / 1000)
-        return ""
 
     async def _switch_back(
         self, group: GroupName, old: Session, actor: str, request_id: str

@@ -1,5 +1,7 @@
 """Operators' changes, through a real server and the real state machine."""
 
+import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -7,6 +9,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.server.admin import drills
 from tests.support.server.members import join, refusal, stop_members
 
 
@@ -185,6 +188,23 @@ async def test_a_drill_fails_the_group_over_and_records_the_result(serving: Any,
         assert drill.delay.ToMilliseconds() == 7
         [recorded] = (await env.admin.ListDrills(admin_pb2.ListDrillsRequest())).drills
         assert recorded == drill
+        stop_members(members)
+
+
+async def test_a_slow_node_watches_the_new_primary_for_only_one_lease(serving, monkeypatch):
+    late_polls = []
+
+    async def sleep(seconds):
+        late_polls.append(seconds)
+        await asyncio.sleep(5 * seconds)
+
+    monkeypatch.setattr(drills, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": sleep}))
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1000)
+        members = await join(env, "payments", "gateway-1", "gateway-2", drillable=True)
+        request = admin_pb2.RunDrillRequest(group="payments", kind="switchover")
+        assert (await env.admin.RunDrill(request)).drill.passed
+        assert 1 <= len(late_polls) <= 4
         stop_members(members)
 
 
