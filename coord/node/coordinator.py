@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from math import ceil
 from typing import Protocol
 
 from coord.core.commands import Command
@@ -83,8 +84,10 @@ Listener = Callable[[Sequence[Event]], None]
 class Wakeup(asyncio.Event):
     """Wakes the node's loop on input or at a deadline."""
 
-    def __init__(self) -> None:
+    def __init__(self, tick_ms: Callable[[], int], tick: Callable[[], object]) -> None:
+        """While it sleeps, it calls `tick` after every `tick_ms()`."""
         super().__init__()
+        self._tick_ms, self._tick = tick_ms, tick
         self._timer: asyncio.TimerHandle | None = None
         """Set while `sleep` is waiting."""
 
@@ -103,7 +106,16 @@ class Wakeup(asyncio.Event):
             self._arm(due_ms)
 
     def _arm(self, due_ms: int) -> None:
-        self._timer = asyncio.get_running_loop().call_later(due_ms / 1000, self.set)
+        loop, tick_ms = asyncio.get_running_loop(), self._tick_ms()
+        if due_ms <= tick_ms:
+            self._timer = loop.call_later(due_ms / 1000, self.set)
+        else:
+            due_s = loop.time() + due_ms / 1000
+            self._timer = loop.call_later(tick_ms / 1000, self._on_tick, due_s)
+
+    def _on_tick(self, due_s: float) -> None:
+        self._tick()
+        self._arm(ceil((due_s - asyncio.get_running_loop().time()) * 1000))
 
 
 class Links(Protocol):
@@ -145,7 +157,7 @@ class Coordinator:
         self._fitness = Fitness(replica.leader)
         self._forwarder = Forwarder(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
-        self._wake = Wakeup()
+        self._wake = Wakeup(lambda: replica.leases.tick_ms(), replica.read_lease_clock)
         # Separate threads, so that a snapshot never delays a journal sync.
         self._journal_thread = Worker("journal")
         self._snapshot_thread = Worker("snapshot")
@@ -216,7 +228,8 @@ class Coordinator:
                     await self._sync()
                     self._send_now(ready.outbox)  # Before earlier entries are applied.
                 self._process(self._replica.finish(ready))
-                if self._wake.is_set() or (due_ms := self._replica.due_in_ms()) == 0:
+                idle_ms = scaled(self._replica.leases.tick_ms())
+                if self._wake.is_set() or (due_ms := self._replica.due_in_ms(idle_ms)) == 0:
                     await asyncio.sleep(0)  # Lets the loop read pending input first.
                     continue
                 await self._wake.sleep(due_ms)

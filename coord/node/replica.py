@@ -621,6 +621,10 @@ class Replica:
 
     # ---- time ----
 
+    def read_lease_clock(self) -> None:
+        """Shows that this node is not stalled, at less cost than a step."""
+        self.leases.read(self._clock.node_ms())
+
     def due_in_ms(self, idle_ms: int = 0) -> int:
         """Time until the next step is needed, without new input. `idle_ms` replaces the default
         upper limit, for a caller that reads the lease clock itself in the meantime."""

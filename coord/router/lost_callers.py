@@ -13,6 +13,7 @@ from typing import Final
 
 from coord.router.child import Child
 from coord.router.reset import reset_connections
+from coord.system.timeouts import scaled
 
 CYCLE_S: Final = 5.0
 SILENT_MS: Final = 35_000
@@ -22,7 +23,7 @@ async def watch_callers(proxy: Child, port: int) -> None:
     """Has no effect without the program `ss`, or without access to the proxy's descriptors."""
     command = ("ss", "-HOinot", "state", "established", "sport", f":{port}")
     while True:
-        await asyncio.sleep(CYCLE_S)
+        await asyncio.sleep(scaled(CYCLE_S))
         with suppress(OSError, ValueError):
             result = await asyncio.to_thread(subprocess.run, command, capture_output=True)
             if (lost := [*lost_addresses(result.stdout.decode())]) and proxy.running:

@@ -70,16 +70,17 @@ class Nodes(Client):
         It watches all nodes at once. A lost host may take a node with the primary, and a single
         watch would need seconds to notice that its node is silent.
         """
-        watches: dict[str, asyncio.Task[None]] = {}
+        watches: dict[tuple[str, float], asyncio.Task[None]] = {}
         try:
             while True:
                 with suppress(CoordError):  # `read` reports the same errors.
                     await self._prepare()
-                endpoints = set(self._pool.endpoints)
-                for endpoint in watches.keys() - endpoints:
-                    watches.pop(endpoint).cancel()
-                for endpoint in endpoints - watches.keys():
-                    watches[endpoint] = asyncio.create_task(self._follow_node(endpoint, on_view))
+                # A watch keeps the timeouts and the rate of pings that it began with.
+                wanted = {(endpoint, scaled(1.0)) for endpoint in self._pool.endpoints}
+                for key in watches.keys() - wanted:
+                    watches.pop(key).cancel()
+                for key in wanted - watches.keys():
+                    watches[key] = asyncio.create_task(self._follow_node(key[0], on_view))
                 failed, _ = await asyncio.wait(
                     watches.values(), timeout=scaled(RETRY_S), return_when=asyncio.FIRST_COMPLETED
                 )

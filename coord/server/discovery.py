@@ -21,6 +21,7 @@ from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.dispatch import TIMEOUT_MS, AdminCall, Dispatcher
 from coord.server.rpc.headers import Headers
 from coord.server.watch import ISOLATED_MS, WatchHub
+from coord.system.timeouts import scaled
 from coord.wire.api import slot_to_proto
 
 CONFIRM_TIMEOUT_MS: Final = 5_000
@@ -74,7 +75,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             caller.check_group(request.group)
         await self._ensure_consistency(request.consistency, context)
         call = AdminCall(
-            actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS)
+            actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, scaled(TIMEOUT_MS))
         )
         response = await self._dispatcher.dispatch("ListMembers", request, call)
         # The response is already serialized. Protobuf merges concatenated messages.
@@ -117,7 +118,8 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         current_caller().check_group(request.group)
         check_level(self._coordinator.state)  # An older leader would not know the call.
         call = AdminCall(
-            actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, CONFIRM_TIMEOUT_MS)
+            actor=audit_actor(context),
+            timeout_ms=handler_timeout_ms(context, scaled(CONFIRM_TIMEOUT_MS)),
         )
         return await self._dispatcher.dispatch("ReportRouter", request, call)
 
@@ -134,7 +136,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         elif not self._coordinator.status().is_current:
             # This node's state may be outdated. The wait covers an election.
             await self._coordinator.read_barrier(
-                timeout_ms=handler_timeout_ms(context, ISOLATED_MS)
+                timeout_ms=handler_timeout_ms(context, scaled(ISOLATED_MS))
             )
         if request.group and not request.after_index:
             find_group(self._coordinator.state, request.group)
@@ -152,7 +154,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         """Waits for a majority to confirm this node's state, unless a local read was requested."""
         if consistency != discovery_pb2.CONSISTENCY_LOCAL:
             await self._coordinator.read_barrier(
-                timeout_ms=handler_timeout_ms(context, CONFIRM_TIMEOUT_MS)
+                timeout_ms=handler_timeout_ms(context, scaled(CONFIRM_TIMEOUT_MS))
             )
 
 

@@ -63,7 +63,7 @@ class Routers:
         view = self._coordinator.leader_view()
         group, now_ms = find_group(view.state, request.group), view.leases.now_ms
         response = discovery_pb2.ReportRouterResponse(
-            lease=duration_to_proto(LEASE_MS),
+            lease=duration_to_proto(round(LEASE_MS * self._coordinator.timeout_factor)),
             drain_timeout=duration_to_proto(DRAIN_TIMEOUT_MS),
             timeout_factor=self._coordinator.timeout_factor,
         )
@@ -73,7 +73,6 @@ class Routers:
             response.request_timeout.FromMilliseconds(request_timeout_ms(release_ms))
         if report := self._coordinator.router_reports.of(group, now_ms).get(command.router.id):
             report.heard_ms, report.to = now_ms, to
-            report.timeout_factor = response.timeout_factor
             if report.spreads:
                 drained_term = self._add_targets(group, report, request.status, response)
                 command = replace(command, drained_term=drained_term)

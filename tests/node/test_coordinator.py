@@ -13,7 +13,7 @@ import pytest
 from coord.core import commands as c
 from coord.core.nodes import initial_roster
 from coord.core.planning.ranking import NO_REPORT, Probe, Report
-from coord.core.state import Opening
+from coord.core.state import Opening, Router
 from coord.engine.interface import Ready
 from coord.errors import (
     Conflict,
@@ -127,7 +127,7 @@ async def started(coroutine):
 
 
 async def test_a_wakeup_has_one_timer_and_only_while_it_sleeps(monkeypatch):
-    wake, call_later = Wakeup(), Mock()
+    wake, call_later = Wakeup(lambda: 5000, Mock()), Mock()
     monkeypatch.setattr(asyncio.get_running_loop(), "call_later", call_later)
     wake.reschedule(1)
     sleep = await started(wake.sleep(5000))
@@ -137,6 +137,32 @@ async def test_a_wakeup_has_one_timer_and_only_while_it_sleeps(monkeypatch):
     wake.reschedule(1)
     cancel = call().cancel()
     assert call_later.mock_calls == [call(5, wake.set), cancel, call(0.25, wake.set), cancel]
+
+
+@pytest.mark.parametrize("factor", [1.0, 1e6])
+async def test_an_idle_node_on_slow_hosts_only_reads_its_lease_clock(idle, monkeypatch, factor):
+    monkeypatch.setattr("coord.system.timeouts._factor", factor)
+    replica = idle.replica
+    replica.leases.tick_ms = lambda: 1
+    await idle.start()
+    replica.step, replica.leases.read = Mock(wraps=replica.step), Mock(wraps=replica.leases.read)
+    await until(lambda: replica.leases.read.call_count >= 10)
+    assert replica.step.called == (factor == 1)
+
+
+async def test_ticks_do_not_postpone_a_wakeup_or_outlast_it():
+    tick = Mock()
+    await asyncio.wait_for(Wakeup(lambda: 1, tick).sleep(20), 30)
+    count = tick.call_count
+    await asyncio.sleep(0.01)
+    assert tick.call_count == count > 0
+
+
+async def test_a_new_leader_on_slow_hosts_waits_longer_for_routers(idle, monkeypatch):
+    monkeypatch.setattr("coord.system.timeouts._factor", 4.0)
+    leader = (await idle.lead().start()).coordinator
+    group = replace(leader.state.groups["g"], routers=(Router(id="r", address="", protocol=""),))
+    assert leader.router_reports.of(group, 0)["r"].silent_at_ms == 20_000
 
 
 async def test_only_early_messages_leave_before_the_sync_has_returned(node):

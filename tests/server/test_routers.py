@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
@@ -114,12 +115,24 @@ async def test_renewals_write_nothing_and_silence_ends_a_registration(serving):
 
 async def test_a_router_on_slow_hosts_may_be_silent_for_longer(serving):
     async with serving(Node()) as env:
-        env.node.timeout_factor = 4
-        assert (await report(env)).timeout_factor == 4
+        env.node.timeout_factor = env.node.router_reports.timeout_factor = 4
+        response = await report(env)
+        assert (response.timeout_factor, response.lease.ToMilliseconds()) == (4, 4 * LEASE_MS)
         env.node.pass_ms(4 * LEASE_MS - 100)
         assert env.node.routers == ["r1"]
         env.node.pass_ms(200)
         assert env.node.routers == []
+
+
+async def test_a_router_on_slow_hosts_gets_longer_for_a_confirmed_read(serving, monkeypatch):
+    async with serving(Node()) as env:
+        monkeypatch.setattr("coord.system.timeouts._factor", 4.0)
+        env.node.read_barrier = barrier = AsyncMock()
+        request = discovery_pb2.GetPrimaryRequest(
+            group="g", consistency=discovery_pb2.CONSISTENCY_LINEARIZABLE
+        )
+        await env.discovery.GetPrimary(request)
+        barrier.assert_awaited_once_with(timeout_ms=20_000)
 
 
 def test_a_new_leader_gives_each_router_a_full_lease():

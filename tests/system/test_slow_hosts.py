@@ -2,15 +2,21 @@
 
 import asyncio
 from contextlib import suppress
+from unittest.mock import AsyncMock, call
 
 import pytest
 
 from coord.agent.databases.mysql.replication.context import repeat
 from coord.agent.databases.postgres import monitor
+from coord.agent.databases.sessions.lost_clients import watch_clients
 from coord.client.transport import pool
 from coord.client.transport.channel import OPTIONS
+from coord.client.transport.directory import NodeDirectory
 from coord.node.apply_monitor import BEHIND_CHECKS, CHECK_MS, ApplyMonitor, PeerProgress
+from coord.router.lost_callers import watch_callers
+from coord.router.nodes import Nodes
 from coord.system import SystemClock, SystemRandomSource, timeouts
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("factor", [1.0, 4.0])
@@ -50,6 +56,36 @@ async def test_a_channel_is_replaced_once_by_one_with_rarer_and_more_patient_pin
         channels.channel(endpoint)
     await channels.close()
     assert opened == [(300, 1000), (4000, 4000)]
+
+
+@pytest.mark.parametrize("factor", [1.0, 4.0])
+async def test_lost_hosts_are_looked_for_less_often(monkeypatch, factor):
+    with monkeypatch.context() as patch:
+        patch.setattr(timeouts, "_factor", factor)
+        patch.setattr(asyncio, "sleep", sleep := AsyncMock(side_effect=asyncio.CancelledError))
+        for loop in (watch_clients(dict), watch_callers(None, 1)):
+            with suppress(asyncio.CancelledError):
+                await loop
+    assert sleep.mock_calls == [call(factor * 5)] * 2
+
+
+async def test_a_router_begins_its_watches_again_when_it_learns_the_factor(monkeypatch):
+    endpoints, watches = ("127.0.0.1:1",), []
+
+    async def follow_node(endpoint, on_view):
+        watches.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    nodes = Nodes("g", endpoints, tls=None, token=None, directory=NodeDirectory(endpoints))
+    nodes._prepare, nodes._follow_node = AsyncMock(), follow_node
+    following = asyncio.create_task(nodes.follow(print))
+    try:
+        await until(lambda: watches)
+        monkeypatch.setattr(timeouts, "_factor", 4.0)
+        await until(lambda: [watch.done() for watch in watches] == [True, False])
+    finally:
+        following.cancel()
+        await nodes.close()
 
 
 def test_a_node_still_notices_that_it_is_behind():

@@ -62,13 +62,18 @@ class RouterReports:
     def __init__(self) -> None:
         self.complete_at_ms = MonoMs(0)
         """Until then, a member may be stopping after a withdrawal under the previous leader."""
+        self.timeout_factor: float = 1
+        """That of each router's report."""
         self._routers: dict[GroupName, dict[str, RouterReport]] = {}
         self._withdrawals: dict[Handle, Withdrawal] = {}
 
     def of(self, group: Group, now_ms: MonoMs) -> dict[str, RouterReport]:
         """An entry for each registered router, by its ID."""
         before = self._routers.pop(group.name, {})
-        reports = {one.id: before.get(one.id) or RouterReport(now_ms) for one in group.routers}
+        reports = {
+            one.id: before.get(one.id) or RouterReport(now_ms, timeout_factor=self.timeout_factor)
+            for one in group.routers
+        }
         if reports:
             self._routers[group.name] = reports
         return reports

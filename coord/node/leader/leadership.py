@@ -74,6 +74,7 @@ from coord.node.pending import REQUESTS_MAX, not_leader
 from coord.node.serving import ServingReports
 from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
+from coord.system.timeouts import scaled
 from coord.wire.commands import decode_command, encode_command
 
 COLLECT_MS = 100
@@ -225,6 +226,7 @@ class Leadership:
         self.planner = self._node.new_planner(
             state, self._node.leases.now_ms, self._node.former_waits
         )
+        self.planner.router_reports.timeout_factor = scaled(1.0)
 
     def decline_requests(self) -> None:
         """For the end of the leadership. Nodes resend everything else that was not applied."""

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from coord.agent.databases.sessions.client_sockets import ClientSocket, Keepalive
+from coord.system.timeouts import scaled
 
 CYCLE_S: Final = 5.0
 KEEPALIVE: Final = Keepalive(idle_s=15, interval_s=5, probes=4)
@@ -21,7 +22,7 @@ Sockets = Callable[[], Mapping[int, ClientSocket]]
 async def watch_clients(sockets: Sockets) -> None:
     """`sockets` raises OSError or ValueError while the server is down or may not be accessed."""
     while True:
-        await asyncio.sleep(CYCLE_S)
+        await asyncio.sleep(scaled(CYCLE_S))
         with suppress(OSError, ValueError):
             await asyncio.to_thread(close_lost, sockets)
 
