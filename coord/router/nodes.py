@@ -34,6 +34,8 @@ class Nodes(Client):
             endpoints, timeout_ms=CALL_TIMEOUT_MS, tls=tls, token=token, discover=directory
         )
         self.directory = directory
+        self.on_new_leader: Callable[[], None] = lambda: None
+        """Called during `follow`, for each node that shows one."""
         self._group = group
 
     async def read(self) -> View:
@@ -93,12 +95,17 @@ class Nodes(Client):
 
     async def _follow_node(self, endpoint: str, on_view: Callable[[View], None]) -> None:
         request = discovery_pb2.WatchRequest(group=self._group, progress=True)
+        raft_term = 0
         while True:
             try:
                 async with aclosing(
                     self._watch_node(endpoint, request, scaled(SILENCE_S))
                 ) as responses:
                     async for response in responses:
+                        if response.header.leader:
+                            if raft_term not in (0, response.header.raft_term):
+                                self.on_new_leader()
+                            raft_term = response.header.raft_term
                         if response.groups or response.complete or response.deleted_groups:
                             on_view(self._view(response.index, self._only_slot(response)))
             except ConfigError:

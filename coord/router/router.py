@@ -103,6 +103,7 @@ class Router:
         """Raises CoordError if the router can never work with its settings."""
         work: list[Coroutine[Any, Any, object]] = [self._report(), self._save()]
         if not self.settings.spreads:
+            self._nodes.on_new_leader = self._report_now.set  # It has no report yet.
             work += [self._nodes.follow(self._on_view), self._confirm()]
         if self.settings.protocol in ("postgres", "mysql"):
             work.append(self._reachability.run(self._nodes.list_members))

@@ -131,12 +131,15 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         if request.after_index > state.applied or (unknown and not request.after_index):
             # The client may come from a node that was further ahead, and must not see older state
             # here. A node that has just started may also not have applied the group's creation yet,
-            # and must not report it as missing.
-            await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
+            # and must not report it as missing. A watch has no deadline, so on slow hosts a longer
+            # wait would keep its client at an isolated node.
+            await self._coordinator.read_barrier(
+                timeout_ms=handler_timeout_ms(context, CONFIRM_TIMEOUT_MS)
+            )
         elif not self._coordinator.status().is_current:
             # This node's state may be outdated. The wait covers an election.
             await self._coordinator.read_barrier(
-                timeout_ms=handler_timeout_ms(context, scaled(ISOLATED_MS))
+                timeout_ms=handler_timeout_ms(context, ISOLATED_MS)
             )
         if request.group and not request.after_index:
             find_group(self._coordinator.state, request.group)

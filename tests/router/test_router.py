@@ -142,6 +142,21 @@ async def test_a_router_follows_a_move_while_any_one_node_hangs(tmp_path, monkey
         await eventually(lambda: any(view.owner == "a" for view in views))
 
 
+async def test_a_router_notices_a_new_leader_without_a_change_of_its_group(tmp_path):
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(LocalCluster(tmp_path))
+        endpoints, views, noticed = tuple(cluster.endpoints), [], asyncio.Event()
+        nodes = Nodes(
+            "payments", endpoints, tls=None, token=None, directory=NodeDirectory(endpoints)
+        )
+        stack.push_async_callback(nodes.close)
+        stack.callback(asyncio.create_task(nodes.follow(views.append)).cancel)
+        await eventually(lambda: len(views) >= 3)
+        nodes.on_new_leader = noticed.set
+        cluster.nodes[await cluster.leader()].process.kill()
+        await eventually(noticed.is_set)
+
+
 async def test_a_router_that_is_stopped_passes_on_its_held_requests(tmp_path):
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1))
