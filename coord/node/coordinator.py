@@ -168,7 +168,7 @@ class Coordinator:
             send_report=lambda: self._send_report(self._others),
         )
         self.apply_monitor = ApplyMonitor(scaled(CHECK_MS))
-        self.timeout_factor = timeout_factor
+        self.timeout_factor = replica.leader.context.timeout_factor = timeout_factor
         self.draining = False
         self._handover_terms: deque[int] = deque(maxlen=HANDOVERS_KEPT)
         self.waiting_for: tuple[NodeName, ...] = ()

@@ -49,7 +49,7 @@ async def settle():
 class Node(Stepped):
     """Its clock stands still and it takes no idle steps, so only input makes it step."""
 
-    def __init__(self):
+    def __init__(self, **options):
         super().__init__()
         self.messages, self.reachable, self.task = [], {"n2", "n3"}, None
         self.replica.leases.tick_ms = lambda: 99_000
@@ -60,6 +60,7 @@ class Node(Stepped):
             rng=LcgRandom(1),
             initial_roster=lambda: initial_roster(["n1", "n2", "n3"]),
             build_report=lambda: NodeReport(zone="z"),
+            **options,
         )
 
     def send(self, peer, envelope, flush=False):
@@ -158,11 +159,11 @@ async def test_ticks_do_not_postpone_a_wakeup_or_outlast_it():
     assert tick.call_count == count > 0
 
 
-async def test_a_new_leader_on_slow_hosts_waits_longer_for_routers(idle, monkeypatch):
-    monkeypatch.setattr("coord.system.timeouts._factor", 4.0)
-    leader = (await idle.lead().start()).coordinator
+async def test_a_new_leader_on_slow_hosts_waits_longer_for_routers():
+    leader = Node(timeout_factor=4).lead().coordinator
     group = replace(leader.state.groups["g"], routers=(Router(id="r", address="", protocol=""),))
     assert leader.router_reports.of(group, 0)["r"].silent_at_ms == 20_000
+    leader.close()
 
 
 async def test_only_early_messages_leave_before_the_sync_has_returned(node):

@@ -74,7 +74,6 @@ from coord.node.pending import REQUESTS_MAX, not_leader
 from coord.node.serving import ServingReports
 from coord.node.taken import is_urgent
 from coord.store.v1 import peer_pb2
-from coord.system.timeouts import scaled
 from coord.wire.commands import decode_command, encode_command
 
 COLLECT_MS = 100
@@ -125,6 +124,8 @@ class LeaderContext:
     renewals: RenewalTimes = field(default_factory=RenewalTimes)
     """Every node takes these from the log, so that a new leader can date an earlier outage. The
     replica replaces them when it loads a snapshot."""
+    timeout_factor: float = 1
+    """See `config.Timing.timeout_factor`."""
     busy: bool = False
     """Whether this node, or most nodes, can hardly keep up with the members. It is set with each
     node report, in any role."""
@@ -226,7 +227,7 @@ class Leadership:
         self.planner = self._node.new_planner(
             state, self._node.leases.now_ms, self._node.former_waits
         )
-        self.planner.router_reports.timeout_factor = scaled(1.0)
+        self.planner.router_reports.timeout_factor = self._node.timeout_factor
 
     def decline_requests(self) -> None:
         """For the end of the leadership. Nodes resend everything else that was not applied."""
