@@ -48,13 +48,11 @@ GRANT ALL ON {GROUP}.* TO {GROUP} IDENTIFIED BY '{patroni.PASSWORD}';
 KERNEL_SETTINGS = ("keepalive_time=10", "keepalive_intvl=2", "keepalive_probes=5", "retries2=6")
 """For the application's network namespace: what PyMySQL's note advises with a single address."""
 PATRONI_SETTINGS = {
-    **patroni.DEFAULTS,
     "failsafe_mode": True,
     "synchronous_mode": "quorum",
     "synchronous_mode_strict": True,
 }
-"""Commits are as durable as coord's. The default timers survive longer pauses than the tuned ones,
-and failsafe mode keeps the primary while etcd cannot write."""
+"""Commits are as durable as coord's, and the primary stays while etcd cannot write."""
 
 
 def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path) -> Database:
@@ -103,15 +101,18 @@ def _start_unit(host: Host, unit: Unit) -> None:
     host.start(unit.kind, "env", *variables, "sh", "-fc", f"exec {command}", user=user)
 
 
-def install_patroni(hosts: Sequence[Host], folder: Path) -> Database:
+def install_patroni(
+    timers: dict[str, int], checks: str, hosts: Sequence[Host], folder: Path
+) -> Database:
     database, programs = _prepare(Postgres, hosts, folder, PROXY_PORT), _postgres_programs()
     endpoints = [f"{host.address}:2379" for host in hosts]
     servers = {host.name: (host.address, Postgres.port, REST_PORT) for host in hosts}
-    proxy = patroni.build_haproxy_config(f"*:{PROXY_PORT}", servers, patroni.EXAMPLE_CHECKS)
+    proxy = patroni.build_haproxy_config(f"*:{PROXY_PORT}", servers, checks)
+    settings = {**timers, **PATRONI_SETTINGS}
     for host in hosts:
         _start_etcd(host, hosts)
         config = patroni.build_config(
-            host.name, servers[host.name], Path(HOME), programs, endpoints, PATRONI_SETTINGS
+            host.name, servers[host.name], Path(HOME), programs, endpoints, settings
         )
         config["postgresql"] |= {"pg_hba": POSTGRES_ACCESS, "parameters": POSTGRES_OPTIONS}
         config["postgresql"]["basebackup"] = {"checkpoint": "fast"}
@@ -198,7 +199,12 @@ class System(NamedTuple):
 
 SYSTEMS = {
     "coord_postgres": System("coord, PostgreSQL", 3, partial(install_coord, Postgres)),
-    "patroni": System("Patroni", 3, install_patroni),
+    "patroni": System(
+        "Patroni", 3, partial(install_patroni, patroni.DEFAULTS, patroni.EXAMPLE_CHECKS)
+    ),
+    "patroni_tuned": System(
+        "Patroni, tuned", 3, partial(install_patroni, patroni.TUNED, patroni.SHORT_CHECKS)
+    ),
     "single_postgres": System("one PostgreSQL server", 1, install_postgres),
     "coord_mariadb": System("coord, MariaDB", 3, partial(install_coord, MariaDb)),
     "single_mariadb": System("one MariaDB server", 1, install_mariadb),

@@ -29,7 +29,7 @@ async def measure(quick: bool, only: str = "") -> dict[str, object]:
     systems, events = select(only)
     if os.geteuid() or not all(map(shutil.which, ("nbdkit", "nbdfuse"))):
         raise Unavailable("the disks need root, and `apt-get install nbdkit libnbd-bin fuse3`")
-    if "patroni" in systems:
+    if any(name.startswith("patroni") for name in systems):
         patroni.install()
     found = {name: await run_trial(name, events, QUICK_SCALE if quick else 1) for name in systems}
     failed = [name for name, results in found.items() if len(results) < len(events)]
