@@ -104,7 +104,8 @@ def test_systems_and_events_are_selected_independently():
     parts = select_parts("availability") + select_parts("hosts")
     selections = (select(PARTS[name].command.split()[-1]) for name in parts)
     published = [pair for selection in selections for pair in product(*selection)]
-    assert sorted(published) == sorted(product(SYSTEMS, EVENTS))
+    with_one_patroni = [(system.removesuffix("_tuned"), event) for system, event in published]
+    assert sorted(with_one_patroni) == sorted(product(SYSTEMS.keys() - {"patroni_tuned"}, EVENTS))
 
 
 def test_the_table_joins_the_parts_and_shows_what_is_unknown():

@@ -8,8 +8,8 @@ import pytest
 from coord.errors import ConfigError
 from tools.bench.cases.all import prepare, run_part
 from tools.bench.programs import ROOT
-from tools.bench.publish.pages import PAGE, add_published, fill_blocks, render
-from tools.bench.publish.parts import Part, load_records, save_record
+from tools.bench.publish.pages import BLOCK, PAGE, add_published, fill_blocks, render
+from tools.bench.publish.parts import PARTS, Part, load_records, save_record
 from tools.bench.publish.tables import TABLES
 from tools.bench.systems.etcd import install
 
@@ -35,7 +35,7 @@ def test_a_partial_run_is_rendered_with_its_gaps_and_an_outdated_etcd(checkout, 
     records = {"idle": make_record({"cpu_percent": 2.5, "rss_mb": 71}, etcd="3.4.23")}
     text = render(records, tmp_path, checkout).read_text()
     assert "| 2.5 % of a core | 71 MB |" in text
-    assert "| failed requests | not measured |" in text
+    assert "| rounds | not measured |" in text
     assert "this etcd is outdated" in text
     assert render(records, tmp_path, checkout).read_text() == text
     assert json.loads((checkout / "docs/reference/performance.json").read_text()) == records
@@ -48,7 +48,7 @@ def test_a_repeated_part_leaves_the_others_with_their_commit_and_machine(checkou
     text = render(add_published({"idle": idle}, checkout), tmp_path, checkout).read_text()
     assert "| 0.25 ms |" in text
     assert "| 2.5 % of a core |" in text
-    assert "| machine A | two cores |\n| machine B, for `idle` | four cores |" in text
+    assert "| machine | two cores |\n| machine for `idle` | four cores |" in text
     assert add_published({}, checkout) == {"commit": earlier["commit"], "idle": idle}
 
 
@@ -72,6 +72,15 @@ def test_the_readme_shows_the_published_results():
     blocks = {name: format_table(records) for name, format_table in TABLES.items()}
     assert fill_blocks(readme, blocks) == readme
     assert "not measured" not in readme
+
+
+def test_the_published_results_are_of_one_release_on_one_machine():
+    records = json.loads((ROOT / PAGE).with_suffix(".json").read_text())
+    assert list(records) == list(PARTS)
+    [(version, _)] = {(one["versions"]["coord"], one["machine"]) for one in records.values()}
+    for page in (PAGE, "README.md"):
+        prose = BLOCK.sub("", (ROOT / page).read_text())
+        assert f"coord {version}" in prose
 
 
 def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):

@@ -1,7 +1,6 @@
 """The tables of docs/reference/performance.md and the README, by the name of their block."""
 
 from collections.abc import Callable, Mapping, Sequence
-from string import ascii_uppercase
 from typing import Any
 
 from tools.bench.availability.events import EVENTS
@@ -42,8 +41,8 @@ def list_machines(records: Records) -> list[list[str]]:
     for name, record in records.items():
         parts.setdefault(record["machine"], []).append(f"`{name}`")
     return [
-        ["machine A" if letter == "A" else f"machine {letter}, for {', '.join(names)}", machine]
-        for letter, (machine, names) in zip(ascii_uppercase, parts.items(), strict=False)
+        [f"machine for {', '.join(names)}" if index else "machine", machine]
+        for index, (machine, names) in enumerate(parts.items())
     ]
 
 
@@ -116,25 +115,6 @@ def format_handovers(records: Records) -> str:
     )
 
 
-def format_outage(records: Records) -> str:
-    rows = (
-        ("time without any node", "seconds", "s"),
-        ("failed requests", "failed_requests", ""),
-        ("term changes", "term_changes", ""),
-        ("overlaps of two primaries", "overlaps", ""),
-        ("requests to the service", "service_requests", ""),
-        ("requests to PostgreSQL", "postgres_requests", ""),
-        ("acknowledged payments lost", "lost_transactions", ""),
-        ("a standby is cut off too: the service's last write", "cut_off_service_ms", "ms"),
-        ("a standby is cut off too: PostgreSQL's last commit", "cut_off_postgres_ms", "ms"),
-        ("ordinary failover with failsafe mode", "failover_ms", "ms"),
-        ("ordinary failover without it", "failover_without_ms", "ms"),
-        ("failovers of each kind", "failovers", ""),
-    )
-    lines = ([title, show(get(records, "outage", key), unit)] for title, key, unit in rows)
-    return format_rows([["result", "value"], *lines])
-
-
 def format_by_system(
     records: Records, heading: str, parts: Mapping[str, str], rows: Sequence[Row]
 ) -> str:
@@ -195,12 +175,15 @@ def format_overload(records: Records) -> str:
     return format_rows([["result", "value"], *lines])
 
 
-def format_part(part: str, format_table: Callable[[Result], str]) -> Callable[[Records], str]:
-    def format_results(records: Records) -> str:
-        results = get(records, part)
-        return format_table(results) if results else f"{part.title()}: {MISSING}."
+def format_recovery(records: Records) -> str:
+    sizes = [one for part in ("recovery", "recovery-500") if (one := get(records, part))]
+    columns = {str(one["members"]): one for one in sizes}
+    return recovery.format_columns("primaries", columns) if columns else f"Recovery: {MISSING}."
 
-    return format_results
+
+def format_starved(records: Records) -> str:
+    results = get(records, "starved")
+    return starved.format_table(results) if results else f"Shortage of CPU: {MISSING}."
 
 
 def format_idle(records: Records) -> str:
@@ -228,23 +211,19 @@ def format_growth(records: Records) -> str:
     return format_rows([["sessions", *(f"{int(size):,}" for size in sizes)], *lines])
 
 
-HEADLINE_SYSTEMS = {
-    "coord_postgres": "coord",
-    "patroni": "Patroni",
-    "single_postgres": "One server",
-}
-HEADLINE_EVENTS = {
-    "hosts": ("reboot", "lost_host", "power_cut"),
-    "availability": ("stall_30s", "network_5s"),
-}
-"""By the benchmark whose parts measure them."""
+HEADLINE = (
+    ("hosts", "patroni_tuned", ("reboot", "lost_host", "power_cut")),
+    ("availability", "patroni", ("stall_30s", "network_5s")),
+)
+"""A benchmark, the setting of Patroni that is better in its events, and the events to show."""
 
 
 def format_headline(records: Records) -> str:
     """The README's selection from the tables of availability."""
-    lines = [["Failed requests; longest time without a commit", *HEADLINE_SYSTEMS.values()]]
-    for benchmark, events in HEADLINE_EVENTS.items():
-        systems = [combine(records, benchmark).get(name, {}) for name in HEADLINE_SYSTEMS]
+    lines = [["Failed requests; longest time without a commit", "coord", "Patroni", "One server"]]
+    for benchmark, patroni, events in HEADLINE:
+        found = combine(records, benchmark)
+        systems = [found.get(name, {}) for name in ("coord_postgres", patroni, "single_postgres")]
         for event in events:
             cells = (availability.format_cell(results.get(event)) for results in systems)
             lines.append([EVENTS[event].title, *cells])
@@ -280,13 +259,12 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "pools": lambda records: pools.format_table(combine(records, "pools")),
     "quorum": lambda records: quorum.format_table(get(records, "quorum")),
     "regions": lambda records: regions.format_table(get(records, "regions")),
-    "outage": format_outage,
     "heartbeats": format_heartbeats,
     "writes": format_writes,
     "locks": lambda records: locks.format_table(get(records, "locks")),
     "overload": format_overload,
-    "recovery": format_part("recovery", recovery.format_table),
-    "starved": format_part("starved", starved.format_table),
+    "recovery": format_recovery,
+    "starved": format_starved,
     "idle": format_idle,
     "growth": format_growth,
     "headline": format_headline,
