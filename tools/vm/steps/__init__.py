@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 
 from tools.vm.steps import (
+    adoption,
     deploy,
     deploy_upgrade,
     disasters,
@@ -58,6 +59,10 @@ OPERATION: dict[str, Step] = {
     "power-cuts": disasters.cut_power,
     "lost-majority": disasters.lose_majority,
 }
+ADOPTION: dict[str, Step] = {
+    "adopt-postgres": adoption.adopt_postgres,
+    "adopt-mariadb": adoption.adopt_mariadb,
+}
 SERIES: tuple[dict[str, Step], ...] = (
     DEPLOYED,
     {"deploy-postgres": deploy.deploy_postgres},
@@ -65,13 +70,14 @@ SERIES: tuple[dict[str, Step], ...] = (
     LIFE_CYCLE,
     MANUAL,
     OPERATION,
+    *({name: step} for name, step in ADOPTION.items()),
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
 VMS_ONLY = ("pause", "watchdog")
 """They need a kernel of their own."""
-CONTAINERS_ONLY = tuple(OPERATION)
-"""They run more services than emulated guests have CPU time for."""
+CONTAINERS_ONLY = (*OPERATION, *ADOPTION)
+"""They need more CPU time than emulated guests have."""
 PREREQUISITES = ("deploy", "jump-host", "install", "service", "services", "update-program")
 """The other steps of their series need them."""
 
