@@ -75,7 +75,7 @@ async def run_part(part: Part, out: Path, context: Mapping[str, Any]) -> bool:
     process = await spawn(*command, log=log, pipe=True)
     try:
         with suppress(TimeoutError):
-            async with asyncio.timeout(120 + 1.5 * part.expected_s):
+            async with asyncio.timeout(120 + 3 * part.expected_s):
                 output, _ = await process.communicate()
     finally:
         await stop(process)
