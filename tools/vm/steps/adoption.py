@@ -164,9 +164,11 @@ async def _use_adopted_servers(testbed: Testbed, database: Database, protocol: s
     """Step 5. Then each server must take over, also after a reboot and a further deployment."""
     routers = GUIDE("## 5.")
     table = routers.block("[router]", "toml").replace('"postgres"', f'"{protocol}"')
+    await eventually(partial(_require_standbys, testbed))
     await testbed.run_everywhere(
+        f"{INSTALL} haproxy\n"
         f"printf '\\n%s' {shlex.quote(table)} | sudo tee -a /etc/coord/agents/{GROUP}.toml\n"
-        + routers.block().replace("sudo apt-get install", INSTALL)
+        + routers.inline("reload")
     )
     rows = {"before", await eventually(partial(database.insert, testbed))}
     require((await primary_of(testbed, GROUP))[0] == "n1", "the adoption has moved the primary")
@@ -177,6 +179,11 @@ async def _use_adopted_servers(testbed: Testbed, database: Database, protocol: s
         await eventually(partial(_switch_over, testbed, guest))
         rows.add(await eventually(partial(database.insert, testbed, guest)))
         await database.require_rows(testbed, rows)
+
+
+async def _require_standbys(testbed: Testbed) -> None:
+    for guest in testbed.guests[1:]:
+        await testbed.workstation.query(f"switchover {GROUP} --to {guest.name} --dry-run")
 
 
 async def _switch_over(testbed: Testbed, guest: Guest) -> None:
