@@ -42,12 +42,12 @@ def test_quoted_source_paths_exist(page):
     assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
-def test_only_the_pages_on_upgrades_name_releases():
+def test_only_the_pages_on_upgrades_and_figures_name_releases():
     """The protocol may too: a client in another language has to work with older nodes."""
     allowed = {"CHANGELOG.md", "upgrade-notes.md", "compatibility.md", "protocol.md"}
+    allowed |= {"README.md", "performance.md"}
     version = re.compile(r"(?<![\d.])(?<!PySyncObj\) )0\.\d+\.\d+(?!\.?\d)")
-    measured = re.compile(r"^<!-- bench: .*?^<!-- end -->", re.M | re.S)
-    naming = {page.name for page in PAGES if version.search(measured.sub("", page.read_text()))}
+    naming = {page.name for page in PAGES if version.search(page.read_text())}
     assert naming == allowed
 
 
