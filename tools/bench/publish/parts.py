@@ -65,6 +65,7 @@ _PARTS = (
     Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),
     Part("recovery", "recovery", 300, "--members 60"),
     Part("recovery-500", "recovery --members 500", 400, "--members 80"),
+    Part("recovery-800", "recovery --members 800", 400, "--members 100"),
     Part("starved", "starved", 400, SMALL),
     Part("growth", "growth", 70),
 )

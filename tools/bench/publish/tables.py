@@ -176,7 +176,8 @@ def format_overload(records: Records) -> str:
 
 
 def format_recovery(records: Records) -> str:
-    sizes = [one for part in ("recovery", "recovery-500") if (one := get(records, part))]
+    parts = ("recovery", "recovery-500", "recovery-800")
+    sizes = [one for part in parts if (one := get(records, part))]
     columns = {str(one["members"]): one for one in sizes}
     return recovery.format_columns("primaries", columns) if columns else f"Recovery: {MISSING}."
 
