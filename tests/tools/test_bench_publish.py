@@ -77,8 +77,7 @@ def test_the_readme_shows_the_published_results():
 def test_the_published_times_are_of_one_release_on_one_machine():
     records = json.loads((ROOT / PAGE).with_suffix(".json").read_text())
     assert list(records) == list(PARTS)
-    timed = [one for name, one in records.items() if not name.startswith("pools-")]
-    [(version, _)] = {(one["versions"]["coord"], one["machine"]) for one in timed}
+    [(version, _)] = {(one["versions"]["coord"], one["machine"]) for one in records.values()}
     for page in (PAGE, "README.md"):
         prose = BLOCK.sub("", (ROOT / page).read_text())
         assert f"coord {version}" in prose

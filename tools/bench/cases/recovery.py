@@ -169,7 +169,7 @@ def format_columns(heading: str, columns: Mapping[str, Mapping[str, Any]]) -> st
     for name in measurements["faults"]:
         lost = (_join(one["faults"][name], "roles_lost") for one in results)
         lines.append([f"roles lost: {FAULTS[name].title}", *lost])
-    lines.append(["roles lost in all", *(str(one["roles_lost"]) for one in results)])
+    lines.append(["roles lost in all", *(f"{one['roles_lost']:,}" for one in results)])
     if "stalls" in measurements:
         title = f"leases until all are primary after a {measurements['stall_s']:g} s stall"
         leases = (_join(one.get("stalls", ()), "recover_leases") for one in results)
