@@ -59,6 +59,7 @@ class Link(asyncio.Protocol):
         """Both sides have accepted each other."""
         self.established: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """Resolves to True when the link is ready, or to False if it is lost before that."""
+        self.closed = asyncio.Event()
         self.takes_fragments = False
         """The other side's release knows them."""
         self.has_received = False
@@ -165,6 +166,7 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
+        self.closed.set()
         if not self.established.done():
             self.established.set_result(False)
         self._owner.lost(self)

@@ -4,7 +4,7 @@ Every node dials every node that it has no link with, because a firewall may all
 one direction only. The dialer sends a hello with its own name and the name it expects, the other
 side answers with its own, and the dialer's next frame completes the handshake. If a pair has two
 links at once, both nodes keep the one that the lower name dialed; of two dialed by the same node,
-the newer.
+the newer. A further hello on a link asks the other side to close it.
 
 A peer is identified by its certificate (mutual TLS) and accepted if cluster id and configuration
 match. Otherwise it is sent the reason and disconnected. Inbound connections are limited in number:
@@ -17,6 +17,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
@@ -41,6 +42,8 @@ REDIALS = 5
 The network may be about to return, and the leases are running out."""
 HELLO_TIMEOUT_S = 2.0
 """For TLS and both hellos together; inbound, for each of the two. A busy machine needs a tenth."""
+CLOSE_TIMEOUT_S = 1.0
+"""How long a stopping node waits for its peers to read its last messages."""
 INBOUND_MAX = 63
 """Inbound connections in any state. With the listener's own two descriptors and one outbound
 connection to each of at most 63 other nodes, the peer port needs at most 128, and
@@ -126,6 +129,8 @@ class PeerLinks:
         that peer (True), and by this node (False)."""
         self._limited_log = RateLimitedLog(log)
         self._listeners: list[Listener] = []
+        self._closing = False
+        """From then on, no link is established and no message is delivered."""
 
     @property
     def connected(self) -> Mapping[NodeName, Link]:
@@ -212,17 +217,31 @@ class PeerLinks:
             self._dialers[peer] = self._spawn(self._dial_forever(peer, disconnected))
 
     async def close(self) -> None:
-        """Closes all links without calling `on_disconnected`."""
+        """Closes all links without calling `on_disconnected`.
+
+        The peers close first. Otherwise a busy one may write before it reads, and that write's
+        error discards what it has not read, such as the report that says why this node stops.
+        """
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        links = list(self._links.values())
+        links, self._closing = dict(self._links), True
         self._links.clear()
-        for link in links:
-            link.abort()
         for listener in self._listeners:
-            await listener.close()
+            listener.stop_accepting()
+        for peer, link in links.items():
+            link.send(self._hello_for(peer))
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                    for link in links.values():
+                        await link.closed.wait()
+        finally:
+            for link in links.values():
+                link.abort()
+            for listener in self._listeners:
+                await listener.close()
         await asyncio.sleep(0)  # Transports close their sockets in the next iteration.
 
     # ---- dialing and accepting ----
@@ -315,6 +334,9 @@ class PeerLinks:
             link.send(self._hello_for(link.dialed))
 
     def received(self, link: Link, frame: bytes) -> None:
+        if self._closing and not link.ready:
+            link.abort()
+            return
         if link.peer is not None and not frame:
             if not link.ready:
                 self._establish(link, link.peer)
@@ -339,7 +361,7 @@ class PeerLinks:
             link.on_fragment(envelope.fragment)
         elif envelope.fragment_received:
             link.on_receipt()
-        else:
+        elif not self._closing:
             self._on_message(link.peer, envelope)
 
     def protocol_error(self, link: Link) -> None:

@@ -220,6 +220,57 @@ async def test_a_stall_of_this_process_closes_no_link() -> None:
         assert (one.events, two.events) == (["+n2"], ["+n1"])
 
 
+@pytest.mark.parametrize("closing", [N1, N2])
+@pytest.mark.parametrize("tls", [False, True])
+async def test_a_busy_peer_gets_the_last_message_of_a_closing_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closing: NodeName, tls: bool
+) -> None:
+    monkeypatch.setattr(peers, "SILENT_TICKS", 1000)
+    monkeypatch.setattr(peers, "CLOSE_TIMEOUT_S", 60)
+    create_authority(tmp_path)
+    one, two = (
+        Node(name, address_table(N1, N2), tls=contexts(tmp_path, name) if tls else None)
+        for name in (N1, N2)
+    )
+    async with running(one, two), asyncio.timeout(30):
+        one.addresses[N2] = two.links.address
+        await until(lambda: one.linked(N2) and two.linked(N1))
+        leaving, busy = (one, two) if closing == N1 else (two, one)
+        transport = busy.links.connected[closing]._transport
+        transport.pause_reading()
+        leaving.send(busy.name, "last")
+        closed = asyncio.create_task(leaving.links.close())
+        for _ in range(10):  # It writes before it reads.
+            await asyncio.sleep(0.01)
+            busy.send(closing, "too late")
+        assert busy.linked(closing)
+        transport.resume_reading()
+        await closed
+        assert (busy.received, leaving.received) == ([(closing, "last")], [])
+        await until(busy.linked)
+        assert leaving.events == [f"+{busy.name}"]
+
+
+async def test_nodes_that_close_together_do_not_wait_for_each_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(peers, "CLOSE_TIMEOUT_S", 60)
+    async with pair() as (one, two), asyncio.timeout(30):
+        links = (one.links.connected[N2], two.links.connected[N1])
+        await asyncio.gather(one.links.close(), two.links.close())
+        assert all(link.closed.is_set() for link in links)
+
+
+async def test_a_hung_peer_does_not_prevent_closing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peers, "SILENT_TICKS", 1000)
+    monkeypatch.setattr(peers, "CLOSE_TIMEOUT_S", 0.05)
+    async with pair() as (one, two), asyncio.timeout(30):
+        link = one.links.connected[N2]
+        two.links.connected[N1]._transport.pause_reading()
+        await one.links.close()
+        assert link.closed.is_set()
+
+
 async def test_an_address_in_use_is_reported_with_the_remedy() -> None:
     async with pair() as (one, _two):
         late = Node(N3, address_table(N1, N3))
