@@ -321,7 +321,10 @@ def _replication(channels: list[Row]) -> Iterator[Finding]:
 
 
 def _variables(data: Path, running: Options, options: Options) -> Iterator[Finding]:
-    yield warning("the server is running: stop it and disable its service before the agent starts")
+    yield warning(
+        "the server is running: stop it, and disable and mask its service before the agent starts. "
+        "A socket unit, such as Debian's mariadb.socket, can start a service that is only disabled"
+    )
     changed = {
         name: running[name]
         for name, default in KEPT.items()
