@@ -1,10 +1,8 @@
 """An HTTP service, callers that never retry, and router processes."""
 
 import asyncio
-import ctypes
 import itertools
 import socket
-import struct
 import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -14,10 +12,6 @@ from coord.daemon.local import spawn
 from coord.net.addresses import join_address
 from coord.router.proxy import Server
 from tools.polling import eventually
-
-SO_ATTACH_FILTER = 26
-DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
-"""A socket filter with the one instruction "return 0"."""
 
 
 class Service:
@@ -47,9 +41,10 @@ class Service:
     def lose_host(self):
         """Attempts to connect get no answer from now on, and nor do requests."""
         self._lost = True
-        program = ctypes.create_string_buffer(DROP_ALL)
-        argument = struct.pack("HP", 1, ctypes.addressof(program))
-        self._socket.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, argument)
+        # Linux ignores them while the accept queue is full, and one connection fills this one.
+        asyncio.get_running_loop().remove_reader(self._socket)
+        self._socket.listen(0)
+        socket.create_connection(self._socket.getsockname()[:2], timeout=10).close()
 
     async def close(self):
         (self._server or self._socket).close()
