@@ -87,6 +87,7 @@ RELEASES = (
     Release("546d071", level=8),
     Release("4e43bc5", level=11),
     Release("916a991", level=12),
+    Release("69d5c5f", level=14),
 )
 """Oldest first."""
 
