@@ -42,7 +42,7 @@ else
   blocked=(-e "SELECT 1 FROM information_schema.processlist
     WHERE state RLIKE '^Waiting for (table|schema|backup)' AND time >= 2")
   # The agents' account could write to a standby.
-  if [[ $("${client[@]}" -e 'SELECT @@read_only + 0' </dev/null) != 0 ]]; then
+  if [[ ! $("${client[@]}" -e 'SELECT @@read_only' </dev/null) =~ ^(0|OFF)$ ]]; then
     echo "this server is not the primary" >&2
     exit 1
   fi
