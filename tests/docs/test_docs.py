@@ -4,7 +4,9 @@ import re
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from coord.cli.main import cli
 from coord.config import parse, tables
 
 ROOT = Path(__file__).parents[2]
@@ -79,3 +81,10 @@ def test_the_example_configuration_shows_every_key(monkeypatch):
     assert {
         key for key in keys if not re.search(rf"^(# )?(\[+)?{key}( =|\])", example, re.M)
     } == set()
+
+
+def test_the_configuration_in_the_readme_is_valid(tmp_path):
+    [example] = re.findall(r"^```toml\n(.*?)^```", READMES[0].read_text(), re.M | re.S)
+    (tmp_path / "cluster.toml").write_text(example)
+    result = CliRunner().invoke(cli, ["config", "check", str(tmp_path / "cluster.toml")])
+    assert "is valid: 3 nodes, 1 group" in result.output
