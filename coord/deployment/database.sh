@@ -12,16 +12,24 @@ tag=coordctl-$$-$RANDOM
 repair='' # SQL that must follow if the present statement is stopped.
 
 if [[ $kind == postgres ]]; then
-  PATH=${programs:-/usr/lib/postgresql/$(cat "$data/PG_VERSION")/bin}:$PATH
+  version=$(<"$data/PG_VERSION")
+  PATH=${programs:-/usr/lib/postgresql/$version/bin}:$PATH
   PGHOST=$(sed -n 5p "$data/postmaster.pid")
   export PGHOST PGPORT=$port PGUSER=$role PGPASSWORD=$password PGDATABASE=$name
+  export PGAPPNAME=$tag PGTARGETSESSIONATTRS=read-write # libpq 13 does not know `primary`.
+  # A person's statements get only `options`. The script's own do not depend on any default.
   options='-c role=none'
-  # This also ends a session that has changed its name.
-  (($(<"$data/PG_VERSION") < 14)) || options+=' -c client_connection_check_interval=100'
-  export PGAPPNAME=$tag PGTARGETSESSIONATTRS=primary PGOPTIONS="$options -c client_min_messages=error"
-  for setting in {statement,lock,idle_session}_timeout default_transaction_read_only; do
-    PGOPTIONS+=" -c $setting=0"
-  done
+  disabled=({statement,lock,idle_in_transaction_session}_timeout default_transaction_read_only)
+  if ((version >= 14)); then
+    PGTARGETSESSIONATTRS=primary
+    # This also ends a session that has changed its name.
+    options+=' -c client_connection_check_interval=100'
+    disabled+=(idle_session_timeout)
+  fi
+  ((version < 17)) || disabled+=(transaction_timeout)
+  export PGOPTIONS="$options -c client_min_messages=error -c standard_conforming_strings=on"
+  PGOPTIONS+=' -c default_transaction_isolation=read\ committed'
+  PGOPTIONS+=$(printf ' -c %s=0' "${disabled[@]}")
   client=(psql --no-psqlrc --quiet --no-password --set ON_ERROR_STOP=1)
   mark=()
   # A planned move does not wait for a session with the agents' name.
