@@ -79,6 +79,15 @@ def test_drill_schedule_without_a_group_is_a_usage_error(coordctl, node) -> None
     assert not node.requests
 
 
+@pytest.mark.parametrize("options", [(), ("--member", "gateway-1")])
+def test_explain_concludes_nothing_false_from_an_empty_answer(coordctl, node, options) -> None:
+    """Nodes of 0.5.0 give no verdicts for a primary, and no successor for a dead member."""
+    node.responses["Explain"] = admin_pb2.ExplainResponse(summary=["A line."])
+    output = coordctl("explain", "payments", *options).stdout
+    assert "joined" not in output
+    assert ("No candidates" in output) == ("No member would take over" in output) == (not options)
+
+
 def test_explain_passes_member_and_rejects_it_with_if(coordctl, node) -> None:
     coordctl("explain", "payments", "--member", "gateway-1")
     assert node.requests[0].member == "gateway-1"

@@ -1,6 +1,7 @@
 """`coordctl explain`: explain the choice of primary and predict the next failover."""
 
 from collections.abc import Iterator
+from functools import partial
 
 import click
 
@@ -36,13 +37,16 @@ def explain(settings: CliSettings, group: str, what_if: str, member: str) -> Non
     if what_if and member:
         raise click.UsageError("Specify either --if or --member, not both.")
     request = admin_pb2.ExplainRequest(group=group, what_if=what_if, member=member)
-    settings.show(connect(settings).call(request, admin_pb2.ExplainResponse), format_explanation)
+    response = connect(settings).call(request, admin_pb2.ExplainResponse)
+    settings.show(response, partial(format_explanation, of_member=bool(member)))
 
 
-def format_explanation(response: admin_pb2.ExplainResponse) -> Iterator[str]:
+def format_explanation(response: admin_pb2.ExplainResponse, *, of_member: bool) -> Iterator[str]:
     for line in response.summary:
         yield wrap(line, indent="  ")
+    if of_member and not response.verdicts:
+        return  # Nodes up to 0.5.0 leave them out for a primary, and for a member that is not live.
     if not response.successor:
-        yield colorize("No member would take over automatically.", WARN)
+        yield colorize("No member would take over automatically at present.", WARN)
     yield ""
     yield from format_candidates(response.verdicts, response.successor)

@@ -1,7 +1,7 @@
 """Explains a group's state and answers what-if questions, for the log, CLI and dashboard."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from coord.core import failsafe, locks
 from coord.core.evidence import name_old_owner
@@ -51,16 +51,18 @@ SLOTS_TRIED = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Explanation:
-    """`worst_delay_ms` is the longest that the group would have no primary if it crashed now."""
+    """Why a group has its primary, and what would follow a loss."""
 
     summary: tuple[str, ...] = ()
     verdicts: tuple[Verdict, ...] = field(default_factory=tuple)
     successor: str = ""
+    """The member that would become primary next without an operator, if any."""
     obstacle: str = ""
     """The line of `summary` that says why no member would take over, if none would."""
     proposal: str = ""
     """For a vacant slot that needs an operator: the suggested member and what would be lost."""
     worst_delay_ms: int = 0
+    """The longest that the group would have no primary if it crashed now."""
 
 
 def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
@@ -126,8 +128,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
             )
         if left := _count_unplaced(len(affected), choice, ranking):
             summary.append(f"{left} of its slots would have no owner: {choice.waiting or FULL}.")
-    if not affected and what_if and (owner := view.state.owner_of(group.name)) is not None:
-        successor = owner.member
+    if not affected:
+        successor = _find_next_primary(view, group)
     proposed = _propose_successor(view, group)
     if proposed and not any(proposed in line for line in summary):
         summary.append(f"{proposed[0].upper()}{proposed[1:]}")
@@ -146,11 +148,19 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     return Explanation(
         summary=tuple(summary),
         verdicts=_merge_verdicts(ranking, unfit),
-        successor=successor if (affected or what_if) and not blocker else "",
+        successor="" if blocker else successor,
         obstacle=obstacle,
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )
+
+
+def _find_next_primary(view: View, group: Group) -> str:
+    """The member that owns the first slot, or would be granted it. Empty if there is none."""
+    if (owner := view.state.owner_of(group.name)) is not None:
+        return owner.member
+    grants = choose(view, group, {SlotIndex(0): group.slots[0].vacant_cause}).grants
+    return view.state.sessions[grants[0].to].member if grants else ""
 
 
 def _why_no_quorum(view: View, group: Group, lost: frozenset[Handle]) -> str:
@@ -279,7 +289,7 @@ def _propose_successor(view: View, group: Group) -> str:
 
 
 def explain_member(view: View, name: GroupName, member: str) -> Explanation:
-    """Why this member is primary, or why it is not."""
+    """The group's explanation, with a summary of why this member is primary, or why it is not."""
     group = get_group(view, name)
     record = view.state.members.get(name, {}).get(MemberId(member))
     if record is None:
@@ -289,20 +299,26 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
             group=name,
             member=member[:60],
         )
-    session = view.state.sessions.get(record.session)
+    of_group = explain(view, name)
+    lines = _describe_member(view, group, record, of_group.successor)
+    return replace(of_group, summary=tuple(filter(None, (*lines, of_group.obstacle))))
+
+
+def _describe_member(view: View, group: Group, record: Member, successor: str) -> list[str]:
+    member, session = record.id, view.state.sessions.get(record.session)
     owned = [index for index, slot in enumerate(group.slots) if slot.owner == record.session]
     if session and owned:
         lines = [_describe_slot(view, group, index) for index in owned[:4]]
         if len(owned) > 4:
             lines.append(f"... and it owns {len(owned) - 4} more slots")
-        return Explanation(summary=tuple(lines), successor=member)
+        return lines
     if session is None:
         cause = record.ended_cause.name.lower()
         queued = " Its next session opens when the old one ends." if record.queued else ""
         lines = [f"{member} is not live ({cause}), so it owns nothing.{queued}"]
         if group.failsafe is not None and failsafe.find(group.failsafe, record.id):
             lines += _describe_failsafe(view, group)[:2]
-        return Explanation(summary=tuple(lines))
+        return lines
     lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NO_SESSION)
     ranking = rank_for(view, group, _vacant_slots(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
@@ -312,18 +328,15 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
     elif not verdict.accepted:
         lines = [f"{member} is not primary and is not eligible: {verdict.reason}."]
     else:
-        index = [s.member for s in ranking.accepted].index(MemberId(member))
+        order = sorted((s.member for s in ranking.accepted), key=lambda id: id != successor)
+        index = order.index(member)
         lines = [_describe_slot(view, group, 0), _why_stays(view, group, session)]
         if index == 0:
             lines.append(f"{member} is next in line ({verdict.reason.removeprefix('first: ')}).")
         else:
-            ahead = ", ".join(s.member for s in ranking.accepted[:index][:4])
+            ahead = ", ".join(order[:index][:4])
             lines.append(f"{member} is eligible, and ranks after {ahead} ({verdict.reason}).")
-    lines += _describe_replication(view, [record]) + _describe_probes(view, [record])
-    successor = ranking.accepted[0].member if ranking.accepted else ""
-    return Explanation(
-        summary=tuple(lines), verdicts=_merge_verdicts(ranking, unfit), successor=successor
-    )
+    return lines + _describe_replication(view, [record]) + _describe_probes(view, [record])
 
 
 def _why_stays(view: View, group: Group, other: Session) -> str:
@@ -341,7 +354,12 @@ def _why_stays(view: View, group: Group, other: Session) -> str:
                 f"{other.member} has the higher priority, but failback is off, so the primary "
                 f"stays: coordctl switchover {group.name} --to {other.member}"
             )
-        return f"{other.member} has the higher priority and takes over after failback_hold."
+        if blocker := why_blocked(view, group, group.slots[0], Cause.NONE):
+            return f"{other.member} has the higher priority, but there is no failback: {blocker}."
+        return (
+            f"{other.member} has the higher priority, and the healthy standby with the highest "
+            "one takes over after failback_hold."
+        )
     return f"{owner.member} is alive, and a live primary is not replaced without a reason."
 
 

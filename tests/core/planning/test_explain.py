@@ -122,3 +122,30 @@ def test_a_manual_group_proposes_a_successor_with_its_losses(cluster):
         "coordctl failover payments --to b"
     )
     assert explanation.proposal[1:] in " ".join(explanation.summary)
+
+
+@pytest.mark.parametrize("member", "abc")
+def test_every_member_is_explained_with_the_groups_successor(cluster, member):
+    create_group(cluster)
+    cluster.advance_ms(1100, alive="ab")
+    explanation = explain_member(cluster.view, cluster.group, member)
+    assert explanation.successor == "b"
+    assert [verdict.member for verdict in explanation.verdicts] == ["b"]
+
+
+@pytest.mark.parametrize("member", "ab")
+def test_a_manual_group_promises_a_member_neither_failover_nor_failback(cluster, member):
+    create_group(cluster, failover=FailoverMode.MANUAL, failback=Failback.WHEN_HEALTHY)
+    assert explain_member(cluster.view, cluster.group, member).successor == ""
+    assert "there would be no automatic failover" in summary_for(cluster, member)
+    assert "takes over" not in summary_for(cluster, member)
+
+
+@pytest.mark.parametrize(
+    ("spec", "successor"), [({"hold_ms": 5000}, "b"), ({"failover": FailoverMode.MANUAL}, "")]
+)
+def test_a_vacant_slot_has_a_successor_unless_it_needs_an_operator(cluster, spec, successor):
+    create_group(cluster, **spec)
+    cluster.advance_ms(1100, alive="bc")
+    assert not cluster.primary()
+    assert explain(cluster.view, cluster.group).successor == successor
