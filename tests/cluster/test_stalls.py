@@ -125,7 +125,11 @@ def test_a_job_that_holds_the_gil_in_every_term(cluster, programs):
 
 def test_busy_threads(cluster, programs):
     start(programs, "threads").expect("lost its lease")
-    expect_history(cluster, "threads", "a reports: its process stalled for .* held the GIL")
+    report = r"a reports: its process stalled for (\d+) ms [^(]*\(([^;]*); (\d+) ms of CPU"
+    expect_history(cluster, "threads", report)
+    stall_ms, cause, cpu_ms = re.search(report, history(cluster, "threads")).groups()
+    had_a_core = int(cpu_ms) >= 0.75 * int(stall_ms)  # Other tests may be using the cores.
+    assert ("held the GIL" if had_a_core else "short of CPU") in cause
 
 
 def test_a_stopped_process(cluster, programs):

@@ -145,9 +145,11 @@ class StallMonitor:
         return f"its process stalled for {length} ({self._kind(stall)}; {stall.cpu_ms} ms of CPU)"
 
     def _kind(self, stall: Stall) -> str:
+        blocked = "a blocking call in the event loop, or " if self.shares_loop else ""
         if not _was_computing(stall):
-            blocked = "a blocking call in the event loop, or " if self.shares_loop else ""
             return f"{blocked}the process was stopped or got no CPU"
+        if not _had_a_core(stall):
+            return f"{blocked}the host was short of CPU"
         if stall.loop_cpu_ms * 2 > stall.cpu_ms:
             return "code in the event loop was computing"
         return "another thread held the GIL" if stall.is_single else "busy threads held the GIL"
@@ -162,8 +164,11 @@ class StallMonitor:
         longer = f"raise the {name} (coordctl group set {self._group} {option} {seconds}s)"
         if self._under_agent:
             return f"Check the load of this host, or {longer}"
-        if _was_computing(stall):
+        if _had_a_core(stall):
             first = "Move the computation to a worker process"
+        elif _was_computing(stall):
+            blocking = " and blocking calls to coord.run_blocking" if self.shares_loop else ""
+            first = f"Check the load of this host, move computations to a worker process{blocking}"
         elif self.shares_loop:
             first = "Move blocking calls to coord.run_blocking, check the load of this host"
         else:
@@ -172,5 +177,10 @@ class StallMonitor:
 
 
 def _was_computing(stall: Stall) -> bool:
-    """On a loaded host, a process that computes gets only a part of a core."""
+    """Whether the process used a tenth of a core, which may be all that a loaded host gives it."""
     return stall.cpu_ms * 10 >= stall.total_ms
+
+
+def _had_a_core(stall: Stall) -> bool:
+    """Whether the process ran for most of the stall, so that its own work explains it."""
+    return stall.cpu_ms * 4 >= stall.total_ms * 3

@@ -72,6 +72,15 @@ async def test_one_long_stall_is_named_even_in_an_outage(process, caplog, usage,
     assert all(part in caplog.text for part in (remedy, "group set g --lease 8s", "coord-agent"))
 
 
+@pytest.mark.parametrize("delays_ms", [[4000], [300] * 10])
+@pytest.mark.parametrize("usage", [{"cpu": 0.15}, {"cpu": 0.6}, {"cpu": 0.3, "loop_cpu": 0.3}])
+async def test_a_shortage_of_cpu_is_not_blamed_on_the_program(process, caplog, delays_ms, usage):
+    process.run(*delays_ms, **usage)
+    assert "the host was short of CPU" in process.lose_lease()
+    assert "Check the load of this host" in caplog.text
+    assert "GIL" not in caplog.text
+
+
 async def test_a_block_during_which_the_lease_was_renewed_needs_no_longer_lease(process, caplog):
     process.run(4000)
     process.monitor.renewed_by_thread()
