@@ -29,6 +29,16 @@ LASTING_OBSTACLES: Final = (
 )
 """The obstacles that a restart of the server does not remove."""
 OBSTACLES: Final = (*LASTING_OBSTACLES, DatabaseCode.SERVER_FILES_REPLACED.name)
+SYNCHRONOUS: Final = "synchronous"
+SYNCHRONOUS_QUORUM: Final = "synchronous_quorum"
+NO_QUORUM: Final = "not set"
+"""The keys and the value in `Diagnostics.settings` from which successors are chosen. They are part
+of the protocol between agents and nodes of different releases, and never change."""
+
+
+def quorum_setting(quorum: int) -> dict[str, str]:
+    """The entry of `Diagnostics.settings` for PostgreSQL's `synchronous_quorum`. 0: none."""
+    return {SYNCHRONOUS_QUORUM: str(quorum or NO_QUORUM)}
 
 
 def bounded_warnings(

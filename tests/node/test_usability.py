@@ -13,7 +13,7 @@ from coord.core.state import Router
 from coord.errors import Conflict
 from coord.node.leader.member_reports import MemberReports
 from coord.store.v1 import peer_pb2
-from coord.wire.diagnostics import bounded
+from coord.wire.diagnostics import bounded, quorum_setting
 from tests.support.core.harness import Harness
 
 
@@ -94,7 +94,10 @@ def test_a_router_counts_while_it_reports_and_reaches_the_primary():
     [
         ({}, 0, 0, "bc", "c"),
         ({"synchronous": "strict"}, 1, 0, "bc", "c"),
+        # As agents of 0.5.0 send it.
         ({"synchronous": "on", "synchronous_quorum": "not set"}, 1, 0, "bc", "c"),
+        ({"synchronous": "on", **quorum_setting(0)}, 1, 0, "bc", "c"),
+        ({"synchronous": "on", **quorum_setting(1)}, 1, 0, "bc", "b"),
         ({"synchronous": "on"}, 1, 0, "bc", "b"),
         ({"synchronous": "off", "synchronous_quorum": "not set"}, 1, 0, "bc", "b"),
         ({"synchronous": "strict"}, 1, 60_000, "bc", "b"),

@@ -7,6 +7,7 @@ from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import Candidate
 from coord.core.planning.router_reports import RouterReport
 from coord.core.state import Session, State
+from coord.wire.diagnostics import NO_QUORUM, SYNCHRONOUS, SYNCHRONOUS_QUORUM
 
 NAMED_MAX = 4
 
@@ -55,8 +56,8 @@ def any_successor_is_complete(diagnostics: Mapping[str, Diagnostics]) -> bool:
     """Whether the lineage rules give every successor all acknowledged commits, even if it cannot
     reach a standby that is ahead. With "on", that holds only for PostgreSQL without a quorum."""
     modes = {
-        (one.settings["synchronous"], one.settings.get("synchronous_quorum"))
+        (one.settings[SYNCHRONOUS], one.settings.get(SYNCHRONOUS_QUORUM))
         for one in diagnostics.values()
-        if "synchronous" in one.settings
+        if SYNCHRONOUS in one.settings
     }
-    return bool(modes) and all(one[0] == "strict" or one == ("on", "not set") for one in modes)
+    return bool(modes) and all(one[0] == "strict" or one == ("on", NO_QUORUM) for one in modes)

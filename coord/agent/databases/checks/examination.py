@@ -13,6 +13,7 @@ from coord.api.v1.types_pb2 import LoginRules, PendingSetting
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.system import SystemClock
 from coord.tls.expiry import file_warnings
+from coord.wire.diagnostics import SYNCHRONOUS
 
 SERVER_BINARY: Final = PendingSetting(name="server binary")
 UPDATE_NOT_IN_USE: Final = DatabaseCode.UPDATE_NOT_IN_USE(
@@ -61,7 +62,7 @@ def certificate_warnings(data: Path, cert: str, ca: str | Path | None) -> tuple[
 def agent_settings(settings: Database) -> dict[str, str]:
     """The keys of agent.toml that should be equal on all members."""
     return {
-        "synchronous": settings.synchronous_mode.name.lower(),
+        SYNCHRONOUS: settings.synchronous_mode.name.lower(),
         "synchronous_count": str(settings.synchronous_count or "not set"),
         "synchronous_regions": settings.synchronous_regions.name.lower(),
     }

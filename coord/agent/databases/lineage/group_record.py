@@ -38,6 +38,7 @@ from coord.errors import (
 from coord.interfaces import Clock
 from coord.system import SystemRandomSource
 from coord.system.timeouts import scaled
+from coord.wire.diagnostics import SYNCHRONOUS
 
 RPC_TIMEOUT_S = 2.0
 """For one attempt on one node."""
@@ -140,7 +141,7 @@ class GroupRecord:
     async def synchronous_of(self, member: str) -> str:
         """The value of `synchronous` that a member reports, or "" if the nodes do not know it."""
         members = await self.members()
-        values = (one.settings.get("synchronous", "") for one in members if one.id == member)
+        values = (one.settings.get(SYNCHRONOUS, "") for one in members if one.id == member)
         return next(values, "")
 
     async def set_promotable(

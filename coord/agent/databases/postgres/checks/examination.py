@@ -38,7 +38,7 @@ from coord.api.v1.types_pb2 import (
     PendingSetting,
 )
 from coord.core.warnings import DatabaseCode, StatusWarning
-from coord.wire.diagnostics import WOULD_NOT_START
+from coord.wire.diagnostics import WOULD_NOT_START, quorum_setting
 
 COMPARED: Final = (
     *("wal_level", "wal_log_hints", "archive_mode", "max_replication_slots"),
@@ -159,7 +159,7 @@ class Examiner:
         limits = {name: to_int(overrides[name]) for name in parameters.LIMITS}
         settings = agent_settings(server.settings) | _compared(running)
         settings |= {name: str(value) for name, value in limits.items()}
-        settings["synchronous_quorum"] = str(server.settings.synchronous_quorum or "not set")
+        settings |= quorum_setting(server.settings.synchronous_quorum)
         settings["pg_hba.conf"] = _describe_rules(rules, server.settings.role)
         errors = [f"{line.file}, line {line.number}" for line in _invalid(lines, running)]
         errors += [f"pg_hba.conf, line {rule[0]}" for rule in rules if rule[1] is None]
