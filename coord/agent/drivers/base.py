@@ -89,5 +89,5 @@ class RetryLater(Unavailable):
 
 
 class Refused(Unavailable):
-    """Raised by `change_role` if the program has answered with an error, or was certainly not
+    """Raised by `change_role` if the program has refused the change, or was certainly not
     reached. After any other failure, and after a cancellation, it may still apply the change."""

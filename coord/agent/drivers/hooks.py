@@ -15,8 +15,8 @@ from coord.system.timeouts import effective_ms
 from coord.tls.openssl import https_context
 
 SUCCESS_STATUSES = (200, 201, 202, 204)
-GATEWAY_STATUSES = (502, 504)
-"""With these, a proxy says that it has no answer from the program."""
+REFUSAL_STATUSES = frozenset({*range(400, 500), 500} - {408, 499})
+"""Any other can come from a timeout in a proxy or web server, while the handler runs on."""
 JSON_HEADERS = {"Content-Type": "application/json"}
 FOLLOWING = re.compile("COORD_PRIMARY|replicaof|slaveof", re.IGNORECASE)
 """In a command, shows that standbys follow the primary even without `on_standby`."""
@@ -48,12 +48,11 @@ class HookDriver:
 
     async def change_role(self, change: RoleChange, context: RoleContext) -> None:
         hook, timeout_ms = self._hooks[change], effective_ms(self._timeout_ms)
+        if "://" in hook[0]:
+            await _post(hook[0], context, timeout_ms)
+            return
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                if "://" in hook[0]:
-                    if error := await _post(hook[0], context):
-                        raise error
-                    return
                 result = await self._processes.call(
                     hook, context.environment(), spared=change != RoleChange.PROMOTE
                 )
@@ -85,13 +84,23 @@ def examine_restarts(program: Program, hooks: Hooks) -> list[Finding]:
     return [warning(message)]
 
 
-async def _post(url: str, context: RoleContext) -> Unavailable | None:
-    """Posts the context's environment variables as a JSON object. Returns the error, if any."""
+async def _post(url: str, context: RoleContext, timeout_ms: int) -> None:
+    """Posts the context's environment variables as a JSON object. Raises Refused or Unavailable."""
     import aiohttp  # Takes a tenth of a second to import.
 
+    connected = False
+
+    async def note_connection(*_: object) -> None:
+        nonlocal connected
+        connected = True
+
+    # The type of an error does not tell whether it came after a redirect.
+    trace = aiohttp.TraceConfig()
+    trace.on_connection_create_end.append(note_connection)
     try:
         async with (
-            aiohttp.ClientSession() as http,
+            asyncio.timeout(timeout_ms / 1000),
+            aiohttp.ClientSession(trace_configs=[trace]) as http,
             http.post(
                 url,
                 data=json.dumps(context.environment()),
@@ -100,9 +109,12 @@ async def _post(url: str, context: RoleContext) -> Unavailable | None:
             ) as response,
         ):
             if response.status in SUCCESS_STATUSES:
-                return None
-            failure, known = f"status {response.status}", response.status not in GATEWAY_STATUSES
+                return
+            failure = f"status {response.status}"
+            # A redirect that leads to a GET comes from a handler that has accepted the POST.
+            known = response.status in REFUSAL_STATUSES and response.method == "POST"
+    except TimeoutError:
+        failure, known = f"did not finish within {timeout_ms} ms", not connected
     except (aiohttp.ClientError, ValueError) as error:
-        failure = without_url(str(error)) or type(error).__name__
-        known = isinstance(error, aiohttp.ClientConnectorError | aiohttp.InvalidURL)
-    return (Refused if known else Unavailable)(f"{name_of((url,))}: {failure}")
+        failure, known = without_url(str(error)) or type(error).__name__, not connected
+    raise (Refused if known else Unavailable)(f"{name_of((url,))}: {failure}")

@@ -1,6 +1,7 @@
 """The hook driver: commands and URLs."""
 
 import json
+import socket
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -15,6 +16,7 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import Hooks, Program
 from coord.agent.supervisor.actions import RoleChange
 from coord.errors import Unavailable
+from coord.tls.openssl import https_context
 
 CONTEXT = RoleContext(group="payments", member="a", role="primary", term=7)
 
@@ -51,7 +53,10 @@ async def test_a_url_hook_receives_json_and_fails_on_an_error_status(
 
 @pytest.mark.parametrize(
     ("answer", "known"),
-    [(500, True), (503, True), ("no listener", True), (502, False), (504, False), ("none", False)],
+    [
+        *((answer, True) for answer in (400, 404, 409, 429, 498, 500, "no listener")),
+        *((answer, False) for answer in (206, 304, 408, 499, 501, 502, 503, 504, 524, "none")),
+    ],
 )
 async def test_a_failure_is_a_refusal_only_if_the_program_cannot_act_later(answer, known):
     async def hook(request):
@@ -67,6 +72,46 @@ async def test_a_failure_is_a_refusal_only_if_the_program_cannot_act_later(answe
         with pytest.raises(Unavailable) as failure:
             await driver.change_role(RoleChange.PROMOTE, CONTEXT)
     assert isinstance(failure.value, Refused) == known
+
+
+@pytest.mark.parametrize(
+    ("redirect", "target", "known"),
+    [
+        (307, "/refuse", True),
+        (303, "/refuse", False),
+        (303, "no listener", False),
+        (307, "no listener", False),
+        (302, "ftp://127.0.0.1/", False),
+    ],
+)
+async def test_after_a_redirect_only_the_answer_to_a_post_is_a_refusal(redirect, target, known):
+    async def hook(request):
+        if request.path == "/refuse":
+            return web.Response(status=404)
+        return web.Response(status=redirect, headers={"Location": target})
+
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        if target == "no listener":
+            target = f"http://127.0.0.1:{bound.getsockname()[1]}/"
+        async with test_utils.RawTestServer(hook) as server:
+            driver = HookDriver(Program(), Hooks(on_promote=(str(server.make_url("/")),)), None)
+            with pytest.raises(Unavailable) as failure:
+                await driver.change_role(RoleChange.PROMOTE, CONTEXT)
+    assert isinstance(failure.value, Refused) == known
+
+
+@pytest.mark.parametrize("connects", [True, False])
+async def test_a_timeout_is_a_refusal_only_without_a_connection(connects):
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as server, socket.socket() as other:
+        if not connects:
+            other.connect(server.getsockname())  # It fills the backlog.
+        url = f"http://127.0.0.1:{server.getsockname()[1]}/"
+        https_context()  # Its first call is slow.
+        driver = HookDriver(Program(), Hooks(on_promote=(url,), timeout_ms=1000), None)
+        with pytest.raises(Unavailable, match="within 1000 ms") as failure:
+            await driver.change_role(RoleChange.PROMOTE, CONTEXT)
+    assert isinstance(failure.value, Refused) != connects
 
 
 def test_a_url_hook_cannot_be_the_cleanup_command() -> None:

@@ -159,12 +159,16 @@ async def test_http_and_grpc_checks_verify_the_server_with_their_ca(tmp_path):
 
 CHECK_AND_HOOK = """
 import asyncio, sys, types, uvloop
+from coord.agent.drivers.base import Refused
 from coord.agent.drivers.hooks import _post
 from coord.agent.health.checks import _check_http
 from coord.agent.settings import Check, CheckKind
 
 url = sys.argv[1]
-hook = uvloop.run(_post(url, types.SimpleNamespace(environment=dict)))
+try:
+    hook = uvloop.run(_post(url, types.SimpleNamespace(environment=dict), 60_000))
+except Refused as error:
+    hook = error
 try:
     check = asyncio.run(_check_http(Check(name="it", kind=CheckKind.HTTP, target=(url,))))
 except OSError as error:
