@@ -20,7 +20,12 @@ Start with [the second](how-to/second.md).
 
 ## How-to
 
+### Set up
+
 - [First](how-to/first.md)
+
+### Operate
+
 - [Second](how-to/second.md)
 """
 
@@ -53,6 +58,7 @@ def test_the_site_is_complete_without_the_repository_or_a_network(tmp_path):
     assert "a &lt; b" in (site / "how-to" / targets["b"]).read_text()
     assert "# An example" in (site / "how-to" / targets["c"]).read_text()
     assert re.findall(r'toctree-l1.*">(\w+)</a>', page) == ["First", "Second"]
+    assert re.findall(r'"caption-text">([^<]+)<', page) == ["Set up", "Operate"]
     assert "zebra" in (site / "searchindex.js").read_text()
     assert not re.search(r'<(script|link|img)[^>]*="(https?:)?//', page)
 

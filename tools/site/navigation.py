@@ -1,8 +1,7 @@
 """Derives the site's navigation from docs/index.md.
 
-Each folder of docs/ is one section. It lists the folder's pages in the order in which the index
-links to them, under the `##` heading that has most of those links. Sphinx warns of a page that
-is in no section, which fails the build.
+Each heading of the index that has a list of pages is one group in the sidebar. Sphinx warns of a
+page that is in no group, which fails the build.
 """
 
 import re
@@ -10,31 +9,21 @@ from typing import Any
 
 from sphinx.application import Sphinx
 
-SECTIONS = {
-    "tutorial": "Tutorial",
-    "how-to": "How-to",
-    "reference": "Reference",
-    "explanation": "Explanation",
-    "development": "Development",
-}
-"""Folder -> caption."""
 
-
-def sections(index: str) -> dict[str, list[str]]:
-    """The pages that each section lists, by folder."""
-    parts = re.split(r"^## ", index, flags=re.M)
-    found = {}
-    for folder in SECTIONS:
-        links = [re.findall(rf"\]\(({folder}/[^)#]+)\.md[)#]", part) for part in parts]
-        most = max(links, key=len)
-        found[folder] = list(dict.fromkeys(most))
-    return found
+def groups(index: str) -> dict[str, list[str]]:
+    """The pages that the index lists, by the heading above them."""
+    _, *parts = re.split(r"^#{2,} (.+)", index, flags=re.M)
+    return {
+        heading: pages
+        for heading, text in zip(parts[::2], parts[1::2], strict=True)
+        if (pages := re.findall(r"^- \[.+?\]\(([^)#]+)\.md\)", text, flags=re.M))
+    }
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     if page == app.config.root_doc:
-        for folder, pages in sections(source[0]).items():
-            lines = ("```{toctree}", ":hidden:", f":caption: {SECTIONS[folder]}", "", *pages, "```")
+        for caption, pages in groups(source[0]).items():
+            lines = ("```{toctree}", ":hidden:", f":caption: {caption}", "", *pages, "```")
             source[0] += "\n" + "\n".join(lines) + "\n"
 
 
