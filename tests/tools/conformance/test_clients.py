@@ -58,7 +58,8 @@ def test_a_bad_executable_gets_an_error_and_no_report(tmp_path, command, error):
 
 @pytest.mark.extended
 def test_a_client_without_a_stream_passes_what_can_be_observed(tmp_path):
-    expected = {"partition": "passed", "switchover": "passed", "slow-ack": "not observable"}
+    passing = ("crash", "partition", "frozen-member", "switchover", "sigterm", "frozen-node")
+    expected = dict.fromkeys(passing, "passed") | {"slow-ack": "not observable"}
     command = f"{sys.executable} -m tests.support.client.unary_member"
     [report] = reports(tmp_path, expected, "--busy-host", command)
     assert report["scenarios"] == expected, report["findings"]
