@@ -53,7 +53,7 @@ SECTIONS = {
         "completion": "Print a shell completion script for commands, groups, members and nodes.",
     },
     "About": {
-        "help": "Show the help of coordctl, or of one of its commands.",
+        "help": "Show the help of coordctl or a command, or the remedy for a warning or an alert.",
         "version": "Show the version of coordctl.",
     },
 }

@@ -1,10 +1,15 @@
 """The warnings of status output, and the table of their codes.
 
 Programs decide by a warning's code, never by its text. A released code keeps its name and meaning.
-docs/reference/warnings.md is generated from the classes below, with their docstrings.
+docs/reference/warnings.md is generated from the classes below, with their docstrings. Every code
+needs a remedy in docs/how-to/remedies.md.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+UNKNOWN_CODE: Final = "unknown"
+"""The code of a warning whose sender gave none."""
+_DECLARED: Final[set[str]] = set()
 
 
 class StatusWarning(NamedTuple):
@@ -30,12 +35,20 @@ class Code:
 
     def __set_name__(self, table: type, name: str) -> None:
         self.name = name.lower()
+        _DECLARED.add(self.name)
 
     def __call__(
         self, summary: str, rest: str = "", *, message: str = "", **subjects: str
     ) -> StatusWarning:
         """A warning of this kind. By default, its message is `summary` followed by `rest`."""
         return StatusWarning(self.name, summary, message or summary + rest, **subjects)
+
+
+def remedy_command(*codes: str) -> str:
+    """The command that prints the remedies. Members can send any text as a code, so only declared
+    ones are repeated in what an operator will paste into a shell."""
+    known = (code if code in _DECLARED else UNKNOWN_CODE for code in codes)
+    return f"coordctl help {' '.join(dict.fromkeys(known))}"
 
 
 class ClusterCode:

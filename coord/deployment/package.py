@@ -8,6 +8,8 @@ from hashlib import sha256
 from importlib.metadata import distribution
 from pathlib import Path
 
+from coord.manual import PACKAGED_PREFIX, manual_folder
+
 PACKAGE = Path(__file__).parent.parent
 SETUP_FILES = ("setup-debian", "virtual-ip", "systemd")
 """The parts of deploy/ that pyproject.toml puts into the wheel."""
@@ -36,6 +38,7 @@ def build_package() -> Package:
     setup = _read(deploy_files(), *SETUP_FILES)
     entries = _read(PACKAGE.parent, PACKAGE.name)
     entries |= {SETUP_PREFIX + name: content for name, content in setup.items()}
+    entries |= {PACKAGED_PREFIX + name: page for name, page in _read(manual_folder(), ".").items()}
     digest = sha256(_record(entries).encode()).hexdigest()[:16]
 
     info = f"coord-{installed.version}.dist-info"

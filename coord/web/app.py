@@ -19,6 +19,7 @@ from coord.web.auth import Authenticate, Authorize, auth_middleware
 from coord.web.errors import error_middleware
 from coord.web.events import EventStream
 from coord.web.json_api import Call, JsonApi, call_in_task
+from coord.web.manual import Manual
 from coord.web.metrics import Metrics
 from coord.web.probes import Probes
 from coord.web.sessions import OperatorSessions
@@ -98,7 +99,7 @@ async def start_http(
     clock, call = SystemClock(), partial(call_in_task, call)
     admission = Admission(clock, connections_max)
     events = EventStream(coordinator, call, admission, connections_max)
-    metrics = Metrics(coordinator, clock.engine_s, call)
+    metrics = Metrics(coordinator, clock.engine_s, call, scheme="https" if tls else "http")
     auth = [auth_middleware(authenticate, authorize)] if authenticate else []
     app = web.Application(
         middlewares=[admission.admit, error_middleware(), *auth],
@@ -110,6 +111,7 @@ async def start_http(
             *assets.routes(),
             *Probes(coordinator).routes(),
             *JsonApi(call).routes(),
+            *Manual().routes(),
             *(sessions.routes() if sessions else []),
             web.get("/events", events.serve, allow_head=False),
             web.get("/metrics", metrics.serve),

@@ -59,6 +59,7 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         "1 for each node that must still start before a new cluster can form.",
         ("node",),
     ),
+    "coord_http_info": ("1, with this node's URL, from which alerts link to remedies.", ("url",)),
     "coord_is_leader": ("1 if this node is the Raft leader, else 0.", ()),
     "coord_raft_term": ("Current Raft term; increases with every election.", ()),
     "coord_elections_total": ("Elections that this node has started.", ()),
@@ -277,8 +278,11 @@ def list_metrics() -> Iterator[MetricInfo]:
 
 
 class Metrics:
-    def __init__(self, coordinator: Coordinator, now_s: Callable[[], float], call: Call) -> None:
-        """`now_s` is a monotonic clock, such as the event loop's `time`."""
+    def __init__(
+        self, coordinator: Coordinator, now_s: Callable[[], float], call: Call, *, scheme: str
+    ) -> None:
+        """`now_s` is a monotonic clock, such as the event loop's `time`. `scheme` is the port's."""
+        self._scheme = scheme
         self._coordinator = coordinator
         self._now_s = now_s
         self._call = call
@@ -363,6 +367,9 @@ class Metrics:
     def _samples(self, described: dict[str, types_pb2.Group]) -> Iterator[Sample]:
         """The state may change between two readings; each group is read at one moment."""
         yield from list(_sample_node(self._coordinator))
+        for report in self._coordinator.nodes():
+            if report.node == self._coordinator.name:
+                yield "coord_http_info", (f"{self._scheme}://{report.http}",), 1
         for name in ("coord_heartbeats_committed_total", "coord_heartbeats_refused_total"):
             yield name, (), self._counts[name]
         if self._stale_terms:  # Resources may check terms locally, so 0 would mislead.

@@ -6,12 +6,14 @@ from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.warnings import (
+    UNKNOWN_CODE,
     ClusterCode,
     Code,
     DatabaseCode,
     GroupCode,
     MemberCode,
     StatusWarning,
+    remedy_command,
 )
 
 _RELEASED_TEXTS: Final = {
@@ -42,6 +44,8 @@ def add_warnings(target: Any, warnings: Iterable[StatusWarning], **subjects: str
         details = target.warning_details.add(**(warning._asdict() | subjects))
         if isinstance(target, types_pb2.Diagnostics):  # A heartbeat has no room for it twice.
             details.ClearField("message")
+        elif not isinstance(target, discovery_pb2.RouterStatus):
+            details.remedy = remedy_command(warning.code)
 
 
 def warnings_of(source: Any) -> Iterator[StatusWarning]:
@@ -63,7 +67,7 @@ def members_with(group: types_pb2.Group, code: Code) -> set[str]:
 def add_missing_details(message: Any) -> None:
     """Completes any response of an older node, so that scripts can rely on `warning_details`."""
     if hasattr(message, "warning_details"):
-        if len(message.warning_details) >= len(message.warnings):
+        if sum(bool(one.remedy) for one in message.warning_details) >= len(message.warnings):
             return
         warnings = list(warnings_of(message))
         del message.warnings[:], message.warning_details[:]
@@ -105,4 +109,4 @@ def _parse_released(text: str, source: Any, groups: Mapping[str, types_pb2.Group
     own = ": ".join(parts)
     codes = (code.name for code, pattern in _RELEASED_TEXTS.items() if re.match(pattern, own))
     summary = prefix + parts[0].partition(";")[0]
-    return StatusWarning(next(codes, "unknown"), summary, text, group, member)
+    return StatusWarning(next(codes, UNKNOWN_CODE), summary, text, group, member)

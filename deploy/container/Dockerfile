@@ -4,6 +4,7 @@ FROM python:3.13-slim AS build
 WORKDIR /source
 COPY pyproject.toml README.md LICENSE ./
 COPY coord ./coord
+COPY docs ./docs
 COPY deploy/setup-debian deploy/virtual-ip ./deploy/
 COPY deploy/systemd ./deploy/systemd
 RUN python -m venv /opt/coord && /opt/coord/bin/pip install --no-cache-dir .

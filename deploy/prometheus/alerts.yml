@@ -4,9 +4,20 @@
 # All nodes report the same groups, so the rules take the `max` over them. They use only nodes that
 # have a majority, because the state of a node that is cut off is stale. CoordNoMajority also fires
 # if no node can be scraped.
+#
+# `runbook_url` opens an alert's remedy in the manual that the nodes serve. `remedy` is the command
+# that prints the same text, also while no node runs.
 groups:
   - name: coord
     rules:
+      - record: coord:manual
+        # The node to link to: one with a current state, else one that answers, else a recent one.
+        expr: >-
+          topk(1,
+            max by (url) (coord_http_info + ignoring (url) group_left () (coord_state_current + 1))
+            or max by (url) (last_over_time(coord_http_info[1h]))
+          )
+
       - alert: CoordGroupWithoutPrimary
         # An owner that is starting or failing is no primary, except just after a planned move.
         # A group that has never had a member is not an outage. One that waits for a former primary
@@ -20,6 +31,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has no primary"
           description: "Slots that no member serves: {{ $value }}. For the cause, run: coordctl explain {{ $labels.group }}"
+          remedy: coordctl help CoordGroupWithoutPrimary
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordGroupWithoutPrimary{{ end }}'
 
       - alert: CoordNoMajority
         # The last line covers nodes that have disappeared from service discovery.
@@ -31,6 +44,8 @@ groups:
         annotations:
           summary: "coord has no majority of nodes"
           description: "No lease can be granted or renewed, so primaries step down unless they continue in failsafe mode. Start the missing nodes or repair the network between them."
+          remedy: coordctl help CoordNoMajority
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNoMajority{{ end }}'
 
       - alert: CoordWaitingAtFirstStart
         # A new node that a peer refuses would blame that peer.
@@ -44,6 +59,8 @@ groups:
         annotations:
           summary: "A new coord node is waiting for {{ $labels.node }}"
           description: "A node with a new data directory needs all others to connect once. Start {{ $labels.node }}; if it is running, see the nodes' logs."
+          remedy: coordctl help CoordWaitingAtFirstStart
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordWaitingAtFirstStart{{ end }}'
 
       - alert: CoordNodeUnreachable
         # A node that an operator has stopped or added gets time to start: see CoordNodeNotStarted.
@@ -57,6 +74,8 @@ groups:
         annotations:
           summary: "coord node {{ $labels.node }} is unreachable"
           description: "The cluster works, but survives fewer failures. Check the node's log, and run: coordctl node list"
+          remedy: coordctl help CoordNodeUnreachable
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNodeUnreachable{{ end }}'
 
       - alert: CoordNodeNotStarted
         expr: >-
@@ -68,6 +87,8 @@ groups:
         annotations:
           summary: "coord node {{ $labels.node }} was {{ $labels.cause }}, and has not connected for ten minutes"
           description: "Start it, or see its log if you have."
+          remedy: coordctl help CoordNodeNotStarted
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNodeNotStarted{{ end }}'
 
       - alert: CoordNodeRefused
         expr: >-
@@ -79,6 +100,8 @@ groups:
         annotations:
           summary: "coord node {{ $labels.node }} answers, but is refused or refuses the others"
           description: "For the cause and the remedy, run: coordctl node list"
+          remedy: coordctl help CoordNodeRefused
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNodeRefused{{ end }}'
 
       - alert: CoordUnknownChange
         # After a rollback, a receipt can arrive before the first scrape, which increase() would miss.
@@ -91,6 +114,8 @@ groups:
         annotations:
           summary: "A client has seen changes that the coord nodes lack"
           description: "It has used a test copy, or all nodes were rolled back and terms may repeat. For the client and the remedy, run: coordctl status"
+          remedy: coordctl help CoordUnknownChange
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordUnknownChange{{ end }}'
 
       - alert: CoordStandbyUnfit
         expr: max by (job, group) (coord_standbys_unfit and on (job, instance) coord_quorum == 1) > 0
@@ -99,6 +124,8 @@ groups:
         annotations:
           summary: "A standby of {{ $labels.group }} has failed, does not replicate or is unusable"
           description: "It gets no clients. For the cause, run: coordctl explain {{ $labels.group }}"
+          remedy: coordctl help CoordStandbyUnfit
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordStandbyUnfit{{ end }}'
 
       - alert: CoordMemberLost
         # A reboot takes less time.
@@ -108,6 +135,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has lost its member {{ $labels.member }}"
           description: "The database has one copy fewer. Start the member's agent or, if it is gone for good, run: coordctl member remove {{ $labels.group }} {{ $labels.member }}"
+          remedy: coordctl help CoordMemberLost
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordMemberLost{{ end }}'
 
       - alert: CoordStandbyBehind
         expr: max by (job, group, member) (coord_standby_behind) == 1
@@ -116,6 +145,8 @@ groups:
         annotations:
           summary: "A failover of {{ $labels.group }} to {{ $labels.member }} would be slow"
           description: "That standby must first apply its backlog. For its lag, run: coordctl status {{ $labels.group }}"
+          remedy: coordctl help CoordStandbyBehind
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordStandbyBehind{{ end }}'
 
       - alert: CoordNoStandby
         # Only the leader knows which standbys lag, so its count is the lowest.
@@ -128,6 +159,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has no standby"
           description: "If its primary fails, no member can take over. For the cause, run: coordctl explain {{ $labels.group }}"
+          remedy: coordctl help CoordNoStandby
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNoStandby{{ end }}'
 
       - alert: CoordFailsafeNotReady
         # Each join and failover makes a group unready for a moment.
@@ -139,6 +172,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} would not survive an outage of the nodes"
           description: "It is in failsafe mode, but its primary would not get every promise that it needs. For the cause, run: coordctl explain {{ $labels.group }}"
+          remedy: coordctl help CoordFailsafeNotReady
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordFailsafeNotReady{{ end }}'
 
       - alert: CoordFailsafeWaiting
         expr: max by (job, group) (coord_failsafe_waiting and on (job, instance) coord_state_current == 1) == 1
@@ -147,6 +182,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} is waiting for a former primary"
           description: "That primary may still be running in failsafe mode, so no member takes over. For the time left and how to end the wait, run: coordctl explain {{ $labels.group }}"
+          remedy: coordctl help CoordFailsafeWaiting
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordFailsafeWaiting{{ end }}'
 
       - alert: CoordFailoverTooSlow
         expr: >-
@@ -156,6 +193,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} took {{ $value | humanizeDuration }} to fail over, longer than its objective"
           description: "For the time of each phase, run: coordctl history {{ $labels.group }}"
+          remedy: coordctl help CoordFailoverTooSlow
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordFailoverTooSlow{{ end }}'
 
       - alert: CoordFlapping
         # Every node counts every failure.
@@ -164,6 +203,8 @@ groups:
         annotations:
           summary: "{{ $labels.group }} fails over repeatedly"
           description: "For the causes, run: coordctl history {{ $labels.group }}"
+          remedy: coordctl help CoordFlapping
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordFlapping{{ end }}'
 
       - alert: CoordLeaseNearlyLost
         # The lease of a primary that was replaced, as in a drill, was not "nearly" lost.
@@ -176,6 +217,8 @@ groups:
         annotations:
           summary: "The primary of {{ $labels.group }} nearly lost its lease"
           description: "It was down to {{ $value | humanizePercentage }}: two heartbeats in a row were late. A longer lease, or less load, prevents a needless failover."
+          remedy: coordctl help CoordLeaseNearlyLost
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordLeaseNearlyLost{{ end }}'
 
       - alert: CoordSlowHeartbeats
         expr: >-
@@ -186,6 +229,8 @@ groups:
         annotations:
           summary: "Heartbeats wait {{ $value | humanizeDuration }} for their acknowledgement"
           description: "That is over a third of the shortest lease. For the measured latencies, run: coordctl status"
+          remedy: coordctl help CoordSlowHeartbeats
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordSlowHeartbeats{{ end }}'
 
       - alert: CoordNodeBehind
         expr: coord_entries_behind > 1000
@@ -194,6 +239,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind"
           description: "Its local reads are stale. Unless it is new or has just returned, check its disk, CPU and connection."
+          remedy: coordctl help CoordNodeBehind
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNodeBehind{{ end }}'
 
       - alert: CoordSlowDisk
         expr: avg_over_time(coord_fsync_seconds[5m]) > 0.05
@@ -202,6 +249,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write to its disk"
           description: "This delays every failover. Put the journal on a dedicated disk."
+          remedy: coordctl help CoordSlowDisk
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordSlowDisk{{ end }}'
 
       - alert: CoordDiskNearlyFull
         expr: coord_disk_free_bytes < 1e9
@@ -210,6 +259,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
           description: "Below 64 MiB the node avoids leading, and as the leader it refuses new groups and settings. Without room for its journal it stops. Free some space."
+          remedy: coordctl help CoordDiskNearlyFull
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordDiskNearlyFull{{ end }}'
 
       - alert: CoordDiskOutOfInodes
         expr: coord_disk_free_inodes < 1000
@@ -218,6 +269,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} inodes left on its disk"
           description: "Without inodes the node cannot write a snapshot, and its journal keeps growing. Delete some files."
+          remedy: coordctl help CoordDiskOutOfInodes
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordDiskOutOfInodes{{ end }}'
 
       - alert: CoordDiskHung
         expr: coord_fsync_running_seconds > 10
@@ -225,6 +278,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk"
           description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk. If the other nodes wait for theirs too, restart none of them."
+          remedy: coordctl help CoordDiskHung
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordDiskHung{{ end }}'
 
       - alert: CoordSnapshotFails
         expr: coord_snapshot_failed == 1
@@ -233,6 +288,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write a snapshot"
           description: "Its journal and its memory keep growing. For the cause, run: coordctl status"
+          remedy: coordctl help CoordSnapshotFails
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordSnapshotFails{{ end }}'
 
       - alert: CoordCertificateExpiresSoon
         expr: coord_certificate_expiry_timestamp_seconds - time() < 21 * 86400
@@ -240,6 +297,8 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
+          remedy: coordctl help CoordCertificateExpiresSoon
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordCertificateExpiresSoon{{ end }}'
 
       - alert: CoordCertificateExpiring
         expr: coord_certificate_expiry_timestamp_seconds - time() < 2 * 86400
@@ -247,6 +306,8 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than two days left"
           description: "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
+          remedy: coordctl help CoordCertificateExpiring
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordCertificateExpiring{{ end }}'
 
       - alert: CoordClientCertificateExpiresSoon
         expr: min by (job, client, host, certificate) (coord_client_certificate_expiry_timestamp_seconds) - time() < 21 * 86400
@@ -254,6 +315,8 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.client }} at {{ $labels.host }} has less than three weeks left"
           description: "After that, it cannot connect again, and a member loses its role at its next restart. For the remedy, run: coordctl status"
+          remedy: coordctl help CoordClientCertificateExpiresSoon
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordClientCertificateExpiresSoon{{ end }}'
 
       - alert: CoordClientCertificateExpiring
         expr: min by (job, client, host, certificate) (coord_client_certificate_expiry_timestamp_seconds) - time() < 2 * 86400
@@ -261,6 +324,8 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.client }} at {{ $labels.host }} has expired or has less than two days left"
           description: "After that, it cannot connect again, and a member loses its role at its next restart. For the remedy, run: coordctl status"
+          remedy: coordctl help CoordClientCertificateExpiring
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordClientCertificateExpiring{{ end }}'
 
       - alert: CoordCertificateReloadFails
         expr: coord_certificate_reload_failed == 1
@@ -269,6 +334,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its certificate files"
           description: "It keeps the previous ones, but would not start again. For the cause, run: coordctl status"
+          remedy: coordctl help CoordCertificateReloadFails
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordCertificateReloadFails{{ end }}'
 
       - alert: CoordStateDiverged
         expr: max by (job) (coord_diverged_nodes) > 0
@@ -276,6 +343,8 @@ groups:
         annotations:
           summary: "The replicated state differs between nodes"
           description: "A node that differs from the majority stops. For the node and the remedy, run: coordctl verify"
+          remedy: coordctl help CoordStateDiverged
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordStateDiverged{{ end }}'
 
       - alert: CoordNodeStalls
         expr: coord_stalls > 3
@@ -283,6 +352,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} stalls repeatedly"
           description: "Check whether its machine is overloaded or paused, or its disk slow. Failovers are delayed while it is the leader."
+          remedy: coordctl help CoordNodeStalls
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordNodeStalls{{ end }}'
 
       - alert: CoordClockOffset
         expr: abs(coord_clock_offset_seconds) > 2
@@ -291,6 +362,8 @@ groups:
         annotations:
           summary: "The wall clock of {{ $labels.instance }} differs from the cluster's time"
           description: "Leases are not affected, but scheduled operations need most nodes' clocks to be right. Check its time synchronization."
+          remedy: coordctl help CoordClockOffset
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordClockOffset{{ end }}'
 
       - alert: CoordMemberWarning
         expr: max by (job, group, member) (coord_member_warnings) > 0
@@ -299,6 +372,8 @@ groups:
         annotations:
           summary: "The agent of {{ $labels.member }} in {{ $labels.group }} reports a problem"
           description: "For example, WAL is not archived, or the server would not start again. For the cause, run: coordctl status"
+          remedy: coordctl help CoordMemberWarning
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordMemberWarning{{ end }}'
 
       - alert: CoordSettingsDiffer
         expr: max by (job, group) (coord_settings_differing) > 0
@@ -307,6 +382,8 @@ groups:
         annotations:
           summary: "The members of {{ $labels.group }} have different settings"
           description: "The database would behave differently after a failover. For the settings, run: coordctl status"
+          remedy: coordctl help CoordSettingsDiffer
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordSettingsDiffer{{ end }}'
 
       - alert: CoordRestartPending
         expr: max by (job, group) (coord_member_restart_pending) == 1
@@ -315,6 +392,8 @@ groups:
         annotations:
           summary: "A restart has been pending in {{ $labels.group }} for a day"
           description: "A changed setting is not in effect yet. For the members and the settings, run: coordctl status"
+          remedy: coordctl help CoordRestartPending
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordRestartPending{{ end }}'
 
       - alert: CoordPausedForLong
         expr: max by (job, group) (coord_paused) == 1
@@ -323,3 +402,5 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has been paused for a day"
           description: "It does not fail over automatically until you run: coordctl resume {{ $labels.group }}"
+          remedy: coordctl help CoordPausedForLong
+          runbook_url: '{{ range query "coord:manual" }}{{ .Labels.url }}/remedies/CoordPausedForLong{{ end }}'

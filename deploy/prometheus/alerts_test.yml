@@ -16,6 +16,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, client: gateway, host: 10.0.1.1, certificate: client}
             exp_annotations:
+              remedy: coordctl help CoordClientCertificateExpiresSoon
+              runbook_url: ""
               summary: The client certificate of gateway at 10.0.1.1 has less than three weeks left
               description: &client_expiry "After that, it cannot connect again, and a member loses its role at its next restart. For the remedy, run: coordctl status"
       - {eval_time: 3m, alertname: CoordClientCertificateExpiring}
@@ -24,6 +26,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, client: gateway, host: 10.0.1.1, certificate: client}
             exp_annotations:
+              remedy: coordctl help CoordClientCertificateExpiring
+              runbook_url: ""
               summary: The client certificate of gateway at 10.0.1.1 has expired or has less than two days left
               description: *client_expiry
       - {eval_time: 9m, alertname: CoordClientCertificateExpiresSoon}
@@ -43,6 +47,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, instance: n1, certificate: ca}
             exp_annotations:
+              remedy: coordctl help CoordCertificateExpiresSoon
+              runbook_url: ""
               summary: The ca certificate of n1 expires in 20d 23h 59m 0s
               description: &expiry "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
       - {eval_time: 3m, alertname: CoordCertificateExpiring}
@@ -51,6 +57,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, instance: n1, certificate: ca}
             exp_annotations:
+              remedy: coordctl help CoordCertificateExpiring
+              runbook_url: ""
               summary: The ca certificate of n1 has less than two days left
               description: *expiry
       - eval_time: 6m
@@ -58,6 +66,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, instance: n1}
             exp_annotations:
+              remedy: coordctl help CoordCertificateReloadFails
+              runbook_url: ""
               summary: n1 cannot use its certificate files
               description: "It keeps the previous ones, but would not start again. For the cause, run: coordctl status"
 
@@ -76,6 +86,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordGroupWithoutPrimary
+              runbook_url: ""
               summary: payments has no primary
               description: "Slots that no member serves: 1. For the cause, run: coordctl explain payments"
       - {eval_time: 60s, alertname: CoordNoMajority}
@@ -92,6 +104,8 @@ tests:
         exp_alerts: &lost
           - exp_labels: {severity: critical, job: coord}
             exp_annotations:
+              remedy: coordctl help CoordNoMajority
+              runbook_url: ""
               summary: coord has no majority of nodes
               description: "No lease can be granted or renewed, so primaries step down unless they continue in failsafe mode. Start the missing nodes or repair the network between them."
       - {eval_time: 110s, alertname: CoordNoMajority, exp_alerts: *lost}
@@ -109,6 +123,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordFailoverTooSlow
+              runbook_url: ""
               summary: payments took 8s to fail over, longer than its objective
               description: "For the time of each phase, run: coordctl history payments"
       - {eval_time: 120m, alertname: CoordFailoverTooSlow}
@@ -127,6 +143,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordNoStandby
+              runbook_url: ""
               summary: payments has no standby
               description: "If its primary fails, no member can take over. For the cause, run: coordctl explain payments"
 
@@ -141,6 +159,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, instance: n2}
             exp_annotations:
+              remedy: coordctl help CoordNodeBehind
+              runbook_url: ""
               summary: n2 is 6000 log entries behind
               description: Its local reads are stale. Unless it is new or has just returned, check its disk, CPU and connection.
 
@@ -157,6 +177,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord}
             exp_annotations:
+              remedy: coordctl help CoordSlowHeartbeats
+              runbook_url: ""
               summary: Heartbeats wait 995ms for their acknowledgement
               description: "That is over a third of the shortest lease. For the measured latencies, run: coordctl status"
 
@@ -172,6 +194,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: orders}
             exp_annotations:
+              remedy: coordctl help CoordStandbyUnfit
+              runbook_url: ""
               summary: A standby of orders has failed, does not replicate or is unusable
               description: "It gets no clients. For the cause, run: coordctl explain orders"
 
@@ -186,6 +210,8 @@ tests:
         exp_alerts: &unknown_change
           - exp_labels: {severity: warning, job: coord}
             exp_annotations:
+              remedy: coordctl help CoordUnknownChange
+              runbook_url: ""
               summary: A client has seen changes that the coord nodes lack
               description: "It has used a test copy, or all nodes were rolled back and terms may repeat. For the client and the remedy, run: coordctl status"
       - {eval_time: 25m, alertname: CoordUnknownChange}
@@ -206,10 +232,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordFlapping
+              runbook_url: ""
               summary: payments fails over repeatedly
               description: "For the causes, run: coordctl history payments"
           - exp_labels: {severity: warning, job: coord, group: alone}
             exp_annotations:
+              remedy: coordctl help CoordFlapping
+              runbook_url: ""
               summary: alone fails over repeatedly
               description: "For the causes, run: coordctl history alone"
 
@@ -226,6 +256,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, instance: n1}
             exp_annotations:
+              remedy: coordctl help CoordDiskHung
+              runbook_url: ""
               summary: n1 has waited 32s for its disk
               description: "The node stores nothing, so the cluster survives one failure fewer. Check the disk. If the other nodes wait for theirs too, restart none of them."
       - {eval_time: 1m, alertname: CoordSnapshotFails}
@@ -234,6 +266,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, instance: n2}
             exp_annotations:
+              remedy: coordctl help CoordSnapshotFails
+              runbook_url: ""
               summary: n2 cannot write a snapshot
               description: "Its journal and its memory keep growing. For the cause, run: coordctl status"
       - eval_time: 4m
@@ -241,6 +275,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, instance: n2}
             exp_annotations:
+              remedy: coordctl help CoordDiskOutOfInodes
+              runbook_url: ""
               summary: n2 has 0 inodes left on its disk
               description: "Without inodes the node cannot write a snapshot, and its journal keeps growing. Delete some files."
 
@@ -270,6 +306,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordFailsafeNotReady
+              runbook_url: ""
               summary: payments would not survive an outage of the nodes
               description: "It is in failsafe mode, but its primary would not get every promise that it needs. For the cause, run: coordctl explain payments"
 
@@ -287,6 +325,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordFailsafeWaiting
+              runbook_url: ""
               summary: payments is waiting for a former primary
               description: "That primary may still be running in failsafe mode, so no member takes over. For the time left and how to end the wait, run: coordctl explain payments"
       - {eval_time: 60s, alertname: CoordGroupWithoutPrimary}
@@ -296,6 +336,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
+              remedy: coordctl help CoordGroupWithoutPrimary
+              runbook_url: ""
               summary: payments has no primary
               description: "Slots that no member serves: 1. For the cause, run: coordctl explain payments"
 
@@ -310,6 +352,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, instance: n1}
             exp_annotations:
+              remedy: coordctl help CoordClockOffset
+              runbook_url: ""
               summary: The wall clock of n1 differs from the cluster's time
               description: "Leases are not affected, but scheduled operations need most nodes' clocks to be right. Check its time synchronization."
 
@@ -325,6 +369,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: orders, member: db-1}
             exp_annotations:
+              remedy: coordctl help CoordMemberWarning
+              runbook_url: ""
               summary: The agent of db-1 in orders reports a problem
               description: "For example, WAL is not archived, or the server would not start again. For the cause, run: coordctl status"
       - eval_time: 61m
@@ -332,6 +378,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: orders}
             exp_annotations:
+              remedy: coordctl help CoordSettingsDiffer
+              runbook_url: ""
               summary: The members of orders have different settings
               description: "The database would behave differently after a failover. For the settings, run: coordctl status"
 
@@ -391,3 +439,25 @@ tests:
       - expr: ALERTS
         eval_time: 10m
         exp_samples: []
+
+  - name: the link leads to a node with a current state, then to one that answers, then to the last
+    interval: 1m
+    input_series:
+      - {series: 'coord_http_info{job="coord", instance="n1", url="https://n1:7201"}', values: "1x7 stale"}
+      - {series: 'coord_state_current{job="coord", instance="n1"}', values: "0x7 stale"}
+      - {series: 'coord_http_info{job="coord", instance="n2", url="https://n2:7201"}', values: "1x3 stale"}
+      - {series: 'coord_state_current{job="coord", instance="n2"}', values: "1x3 stale"}
+      - {series: 'coord_diverged_nodes{job="coord", instance="n2"}', values: "1x3"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CoordStateDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord}
+            exp_annotations:
+              remedy: coordctl help CoordStateDiverged
+              runbook_url: https://n2:7201/remedies/CoordStateDiverged
+              summary: The replicated state differs between nodes
+              description: "A node that differs from the majority stops. For the node and the remedy, run: coordctl verify"
+    promql_expr_test:
+      - {expr: "coord:manual", eval_time: 6m, exp_samples: [{labels: 'coord:manual{url="https://n1:7201"}', value: 2}]}
+      - {expr: "count(coord:manual)", eval_time: 30m, exp_samples: [{labels: "{}", value: 1}]}

@@ -90,6 +90,11 @@ async def rules_are_healthy(call):
     return {rule["health"] for rule in group["rules"]} == {"ok"}
 
 
+async def links_to(call, name, node):
+    links = [one["annotations"]["runbook_url"] for one in (await call("alerts"))["alerts"]]
+    return f"https://{node.http}/remedies/{name}" in links
+
+
 async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
     cluster = SecureCluster(tmp_path, GROUPS, require_client_cert=True, pages="token")
     certs = cluster.certs
@@ -123,6 +128,7 @@ async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
         await cluster.kill("n1")
         await cluster.kill("n2")
         await until(call, 'ALERTS{alertname="CoordNoMajority"}', ["1"])
+        await eventually(lambda: links_to(call, "CoordNoMajority", cluster.nodes["n3"]))
         await until(call, *panels["Nodes in contact with a majority"], ["0"])
         assert await query(call, *panels["Groups without primary"]) == []
         assert await query(call, *panels["Live members"]) == []

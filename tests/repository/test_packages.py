@@ -61,6 +61,10 @@ def test_the_wheel_works_without_the_source(dist: Path, tmp_path: Path) -> None:
         )
         assert output.startswith(str(tmp_path)), "the source was used instead"
         assert "Usage:" in output, program
+        if program == "coordctl":
+            command = (sys.executable, "-c", script, "help", "no_standby")
+            output = run(*command, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(tmp_path)})
+            assert f"[1] {tmp_path}/coord/manual/docs/how-to/" in output
 
 
 def test_both_wheels_have_the_same_files(dist: Path) -> None:

@@ -398,6 +398,12 @@ async def test_a_phone_shows_and_operates_the_cluster_behind_nginx(tmp_path, pag
         await dialog.get_by_role("button", name="Sign out").click()
         await expect(account).to_have_text("Sign in")
         assert await page.context.cookies() == []
+
+        await page.locator(".warnings li", has_text="paused").get_by_text("What to do").click()
+        await expect(page.locator("h3:target")).to_have_text("An operator's change is in progress")
+        await expect(page.locator("h3:target")).to_be_in_viewport()
+        await page.get_by_role("link", name="Dashboard", exact=True).click()
+        await expect(page.locator("h1")).to_have_text("payments has a primary")
         assert failed == []
 
         await page.goto(f"https://{address}/bare?from=mail#payments", wait_until="commit")

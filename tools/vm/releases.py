@@ -10,7 +10,7 @@ from tools.vm import bytecode, host, manual
 from tools.vm.layout import PREVIOUS_RELEASE, ROOT
 from tools.vm.requirements import SYSTEM_PYTHON
 
-SOURCES = ("coord", "deploy", "pyproject.toml", "README.md", "LICENSE")
+SOURCES = ("coord", "deploy", "docs", "pyproject.toml", "README.md", "LICENSE")
 EXTRAS = "postgres,mariadb"
 
 
@@ -26,7 +26,7 @@ def prepare_previous_release(directory: Path, cache: Path) -> None:
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     archive = directory / "source.tar"
-    host.run("git", "archive", "--output", archive, PREVIOUS_RELEASE, *SOURCES, "docs", cwd=ROOT)
+    host.run("git", "archive", "--output", archive, PREVIOUS_RELEASE, *SOURCES, cwd=ROOT)
     host.run("tar", "-xf", archive, cwd=directory)
     _build(directory, cache)
 

@@ -321,7 +321,7 @@ class Member(_message.Message):
     def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ..., host_clock: _Optional[str] = ..., slot_state: _Optional[str] = ..., lock: bool = ..., preference: _Optional[int] = ..., switchover_target: bool = ..., restart_pending: bool = ..., pending_settings: _Optional[_Iterable[_Union[PendingSetting, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., warnings: _Optional[_Iterable[str]] = ..., logins: _Optional[_Union[LoginRules, _Mapping]] = ..., warning_details: _Optional[_Iterable[_Union[StatusWarning, _Mapping]]] = ...) -> None: ...
 
 class StatusWarning(_message.Message):
-    __slots__ = ("code", "group", "member", "node", "router", "summary", "message")
+    __slots__ = ("code", "group", "member", "node", "router", "summary", "message", "remedy")
     CODE_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -329,6 +329,7 @@ class StatusWarning(_message.Message):
     ROUTER_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    REMEDY_FIELD_NUMBER: _ClassVar[int]
     code: str
     group: str
     member: str
@@ -336,7 +337,8 @@ class StatusWarning(_message.Message):
     router: str
     summary: str
     message: str
-    def __init__(self, code: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., node: _Optional[str] = ..., router: _Optional[str] = ..., summary: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+    remedy: str
+    def __init__(self, code: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., node: _Optional[str] = ..., router: _Optional[str] = ..., summary: _Optional[str] = ..., message: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
 
 class Diagnostics(_message.Message):
     __slots__ = ("examined", "pending_settings", "settings", "warnings", "logins", "warning_details", "resources", "failover_quorum", "reachability", "refusal")

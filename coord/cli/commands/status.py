@@ -30,7 +30,7 @@ from coord.cli.output.routers import format_routers
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.client.transport.binding import identity_in
-from coord.core.warnings import ClusterCode, GroupCode
+from coord.core.warnings import ClusterCode, GroupCode, remedy_command
 from coord.errors import Unavailable
 from coord.wire.conditions import (
     PLANNED_ABSENCES,
@@ -158,6 +158,8 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     for colour, message in collect_warnings(response):
         mark = "!!" if colour == BAD else " !"
         yield colorize(wrap(f"{mark} {message}", indent="   "), colour)
+    if codes := [one.code for one in warnings_of(response)][:MAX_WARNINGS]:
+        yield f"   What to do: {remedy_command(*codes)}"
     if response.warnings or response.violations:
         yield ""
     yield format_headline(response)

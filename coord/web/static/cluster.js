@@ -62,15 +62,16 @@ export const stateOf = (group) =>
 
 export const warningsOf = (group) => {
   const late = overdue(group);
-  const own = late.length ? [`heartbeats of ${late.join(", ")} are overdue`] : [];
-  return stateOf(group) === "bad" ? [...group.warnings, ...own] : [...own, ...group.warnings];
+  const own = late.length ? [{ message: `heartbeats of ${late.join(", ")} are overdue` }] : [];
+  const sent = group.warning_details;
+  return stateOf(group) === "bad" ? [...sent, ...own] : [...own, ...sent];
 };
 
 export function summarize(group) {
   if (stateOf(group) === "unknown")
     return group.condition === "unknown" ? group.summary : "unknown: this page is out of date";
   if (stateOf(group) === "idle") return group.summary;
-  const [first, ...more] = warningsOf(group);
+  const [first, ...more] = warningsOf(group).map((one) => one.message);
   if (first) return more.length ? `${first}, and ${more.length} more` : first;
   if (stateOf(group) !== "ok" || group.lock) return group.summary;
   if (group.spec.slots > 1) return plural(live(group).length, "member");

@@ -83,14 +83,17 @@ function connectedHeadline(latest, all, vacantGroups) {
 function clusterWarnings(latest) {
   const inHeadline = ({ code }) => code === "stale" && !latest.quorum && latest.header?.staleness;
   const behind = plural(latest.behind, "entry", "entries");
-  return compact([
-    latest.violations,
+  const own = [
     !cluster.lostAt && latest.trouble,
     !cluster.lostAt && latest.draining && `${latest.node} is about to stop`,
     latest.behind > BEHIND_ENTRIES &&
       `${latest.node} is catching up: ${behind} behind, so this page may be out of date`,
-    latest.cluster_warnings.filter((one) => !inHeadline(one)).map((one) => one.message),
-  ]).filter(Boolean);
+  ];
+  return [
+    ...latest.violations.map((message) => ({ message, state: "bad" })),
+    ...own.filter(Boolean).map((message) => ({ message })),
+    ...latest.cluster_warnings.filter((one) => !inHeadline(one)),
+  ];
 }
 
 function otherNodeLinks(latest) {
@@ -121,8 +124,7 @@ function showHeadline() {
   const parts = [
     html("p", headline.text),
     !isCurrent() && latest && otherNodeLinks(latest),
-    messages.length > 0 &&
-      warnings(messages, (item) => (latest.violations.includes(item) ? "bad" : "warn")),
+    messages.length > 0 && warnings(messages),
   ];
   find("headline").className = state;
   find("headline").replaceChildren(h1, ...compact(parts));

@@ -53,11 +53,19 @@ export function mark(state) {
   );
 }
 
-export const warnings = (messages, stateOf = () => "warn") =>
+// Each item has a `message`, and may have the `code` of its remedy and a `state` other than "warn".
+export const warnings = (items) =>
   html(
     "ul.warnings",
-    messages.map((message) => html("li", mark(stateOf(message)), html("span", message))),
+    items.map(({ message, code, state = "warn" }) =>
+      html("li", mark(state), html("span", message, code && remedy(code))),
+    ),
   );
+
+const remedy = (code) => [
+  " ",
+  html("a.remedy", { href: `remedies/${encodeURIComponent(code)}` }, "What to do"),
+];
 
 export const plural = (count, singular, pluralForm = `${singular}s`) =>
   `${count.toLocaleString("en")} ${count === 1 ? singular : pluralForm}`;

@@ -90,7 +90,7 @@ export class Row {
     if (filled === this.filled) return;
     this.filled = filled;
     const parts = [
-      notes.length > 1 && warnings(notes),
+      notes.length > 0 && warnings(notes),
       html("div.top", this.explanation, groupActions(group, successor)),
       group.members.length > 0 && memberTable(group, explanation),
       html("dl.facts", facts(group, newest, drills)),
