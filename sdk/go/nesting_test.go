@@ -55,6 +55,21 @@ func TestWorkThatStopsInTimeInterruptsNothing(t *testing.T) {
 	expect(t, <-unrelated, ErrClosed)
 }
 
+func TestAUseThatEndsAtItsDeadlineWaitsBrieflyForTheRelease(t *testing.T) {
+	for _, name := range []string{"g", "busy"} {
+		n, client := setUp(t, Config{})
+		eventually(t, func() bool { // A busy machine may need more than the brief wait.
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			time.AfterFunc(150*time.Millisecond, func() { n.silent.Store(true) })
+			client.WithLock(ctx, Lock{Name: name}, func(ctx context.Context, _ *Grant) error { <-ctx.Done(); return nil })
+			defer n.silent.Store(false)
+			deadline, _ := ctx.Deadline()
+			return time.Since(deadline) >= briefWait
+		})
+	}
+}
+
 func TestAReleaseGoesOnAfterTheCallersDeadline(t *testing.T) {
 	n, client := setUp(t, Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)

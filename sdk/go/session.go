@@ -113,13 +113,10 @@ func (s *session) run(ctx context.Context, margin time.Duration, open *pb.Open) 
 }
 
 // awaitRelease waits for the nodes' confirmation, so that the caller's next use finds the lock free.
-// It waits briefly even after a cancellation, since the program may exit next, but not past a deadline.
+// It waits briefly even after ctx has ended, since the program may exit next.
 func (s *session) awaitRelease(ctx context.Context, limit time.Duration) {
 	if s.done == nil {
 		return
-	}
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline))
 	}
 	waiting, end := interruptible(context.Background(), lease.Urgent, lease.Urgent)
 	defer end()

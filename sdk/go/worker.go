@@ -107,7 +107,7 @@ func (s *session) stopped(now lease.Time, run *lease.Run, err error) {
 		if lost == nil && context.Cause(s.parent) == errInterrupted {
 			lost = fmt.Errorf("%w: %w", ErrLost, errInterrupted)
 		}
-		if finished := err == nil && run.OnlyAsked(now); lost != nil && !finished && !errors.Is(err, lost) {
+		if lost != nil && !errors.Is(err, lost) {
 			err = errors.Join(lost, err)
 		}
 		s.leave(now, false, err)

@@ -124,7 +124,7 @@ def extended(*values):
         extended("member", "switchover", "", "switchover", ""),
         extended("member", "freeze", "", "expired", "its process stalled for"),
         extended("member", "stuck", "", "switchover", "so it exits with status 70"),
-        ("lock", "switchover", "done", None, None),
+        ("lock", "switchover", {"go": "lost", "python": "done"}, None, None),
         ("lock", "nested", "locked", None, None),
         extended("lock", "timeout", "locked", None, None),
         extended("lock", "failure", "", None, None),
@@ -156,7 +156,9 @@ async def test_an_event_has_the_same_outcome_in_both_languages(
         if event == "freeze":
             process.send_signal(signal.SIGCONT)
         if result:
-            await until_printed(process, f"result: {result}")
+            # Go has cancelled the job. Python has only asked, and its block chose to end.
+            expected = result[group] if isinstance(result, dict) else result
+            await until_printed(process, f"result: {expected}")
 
         async def is_recorded():
             request = admin_pb2.ListTransitionsRequest(group=group)

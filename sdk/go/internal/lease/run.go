@@ -38,11 +38,6 @@ func (r *Run) Valid(now Time) bool { return r.Cause == nil && now < r.deadline-r
 // Deadline returns when the successor may start.
 func (r *Run) Deadline() Time { return r.deadline }
 
-// OnlyAsked reports whether the work was stopped for a planned move, and has kept the slot so far.
-func (r *Run) OnlyAsked(now Time) bool {
-	return r.Cause != nil && r.Cause == r.requested && !r.revoked && now < r.deadline
-}
-
 // exitAt leaves the process time to end before the deadline.
 func (r *Run) exitAt() Time { return r.deadline - r.margin/15 }
 
