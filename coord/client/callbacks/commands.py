@@ -30,7 +30,7 @@ def _wrap_init(init: Callable[..., None]) -> Callable[..., Any]:
             pipes = process.stdin, process.stdout, process.stderr
             for pipe, name in zip(pipes, ("drain", *["_wait_for_data"] * 2), strict=True):
                 if wait := getattr(pipe, name, None):
-                    setattr(pipe, name, partial(_await, scopes, process, wait))
+                    setattr(pipe, name, partial(_await, scopes, process, True, wait))
 
     return replacement
 
@@ -38,17 +38,21 @@ def _wrap_init(init: Callable[..., None]) -> Callable[..., Any]:
 def _wrap_wait(wait: Callable[..., Awaitable[object]]) -> Callable[..., Any]:
     async def replacement(process: Process, /, *args: Any, **keywords: Any) -> object:
         return await _await(
-            current_scopes.get(), process, partial(wait, process, *args, **keywords)
+            current_scopes.get(), process, False, partial(wait, process, *args, **keywords)
         )
 
     return replacement
 
 
 async def _await(
-    scopes: Iterable[Scope], process: Process, wait: Callable[..., Awaitable[object]], *args: Any
+    scopes: Iterable[Scope],
+    process: Process,
+    is_pipe: bool,
+    wait: Callable[..., Awaitable[object]],
+    *args: Any,
 ) -> object:
     with ExitStack() as stack:
         for scope in scopes:
             if scope.package and scope.watches_commands:
-                stack.enter_context(scope.awaiting(process))
+                stack.enter_context(scope.awaiting(process, is_pipe))
         return await wait(*args)

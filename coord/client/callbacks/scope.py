@@ -5,7 +5,7 @@ import threading
 from asyncio.subprocess import Process as Command
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
@@ -87,21 +87,23 @@ class Scope:
     def add_process(self, process: Process, origin: str) -> None:
         self.add(Item(process, f"process {process.pid}", origin, lambda: not process.is_running()))
 
+    def awaiting(self, command: Command, is_pipe: bool) -> AbstractContextManager[None]:
+        """Encloses a wait for the command, or for one of its pipes."""
+        return self._adding_if_cancelled(command)
+
     @contextmanager
-    def awaiting(self, command: Command) -> Iterator[None]:
+    def _adding_if_cancelled(self, command: Command) -> Iterator[None]:
         try:
             yield
         except asyncio.CancelledError:
             if self.cancel_requested:
-                self._add_command(command)
+                self._add_awaited(process_tree(command))
             raise
 
-    def _add_command(self, command: Command) -> None:
-        """With its descendants, because the application may go on to kill only a shell."""
-        if command.returncode is None and (found := find(command.pid)):
-            for process in (found, *descendants([found.pid])):
-                if process not in self._items:
-                    self.add_process(process, f"an await in {self.package}")
+    def _add_awaited(self, processes: list[Process]) -> None:
+        for process in processes:
+            if process not in self._items:
+                self.add_process(process, f"an await in {self.package}")
 
     def current(self) -> Item | None:
         """The item that is running this code."""
@@ -162,6 +164,12 @@ class Scope:
             if item.has_ended() or (item.task and item.task.get_loop().is_closed()):
                 self._items.pop(item.started, None)
         return list(self._items.copy().values())  # One may have added another just before its end.
+
+
+def process_tree(command: Command) -> list[Process]:
+    """The command's process and its descendants, or none if it has exited."""
+    found = find(command.pid) if command.returncode is None else None
+    return [found, *descendants([found.pid])] if found else []
 
 
 def is_executing(task: asyncio.Task[Any] | None) -> bool:

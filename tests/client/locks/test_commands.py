@@ -2,8 +2,10 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import starmap
 from subprocess import PIPE
 
+import anyio
 import pytest
 import uvloop
 
@@ -26,21 +28,51 @@ async def in_group(process):
         group.create_task(process.wait())
 
 
+async def with_cleanup(awaitable):
+    try:
+        await awaitable
+    finally:
+        await asyncio.sleep(0.01)
+
+
+async def in_generator(process):
+    async def results():
+        yield await asyncio.gather(asyncio.sleep(99), process.wait())
+
+    await anext(results())
+
+
+async def with_monitor(process):
+    monitor = asyncio.create_task(process.wait())
+    try:
+        await asyncio.sleep(99)
+    finally:
+        monitor.cancel()
+        await asyncio.wait({monitor})
+
+
 KEPT = {
     "wait": lambda process: process.wait(),
     "communicate": lambda process: process.communicate(),
-    "read": lambda process: process.stdout.readline(),
-    "write": lambda process: process.stdin.write(bytes(1 << 22)) or process.stdin.drain(),
     "gather": lambda process: asyncio.gather(asyncio.sleep(99), process.wait()),
     "wait_for": lambda process: asyncio.wait_for(process.wait(), 99),
     "shield": lambda process: asyncio.shield(process.communicate()),
     "asyncio.wait": lambda process: asyncio.wait([asyncio.create_task(process.wait())]),
     "group": in_group,
     "swallowed": swallowed,
+    "slow cleanup": lambda process: with_cleanup(
+        asyncio.gather(asyncio.sleep(99), process.communicate())
+    ),
+    "generator": in_generator,
 }
-RELEASED = {
+PIPES = {
+    "read": lambda process: process.stdout.readline(),
+    "write": lambda process: process.stdin.write(bytes(1 << 22)) or process.stdin.drain(),
+}
+RELEASED = PIPES | {
     "started": lambda process: asyncio.sleep(99),
     "background": lambda process: asyncio.sleep(99, asyncio.create_task(process.wait())),
+    "monitor": with_monitor,
     "untracked": lambda process: process.wait(),
 }
 
@@ -89,6 +121,130 @@ def test_a_cancelled_block_waits_only_for_the_command_that_it_awaited(locks, run
         await asyncio.gather(*map(check, KEPT | RELEASED))
 
     run(main())
+
+
+TIMEOUT_S = 1
+"""The wait has to begin before this ends."""
+
+
+async def with_timeout(awaitable):
+    async with asyncio.timeout(TIMEOUT_S):
+        await awaitable
+
+
+async def with_anyio(awaitable):
+    with anyio.fail_after(TIMEOUT_S):
+        await awaitable
+
+
+TIMEOUTS = {
+    "wait_for": lambda awaitable: asyncio.wait_for(awaitable, TIMEOUT_S),
+    "timeout": with_timeout,
+    "anyio": with_anyio,
+}
+WAITS = {name: wait for name, wait in KEPT.items() if name != "swallowed"}
+
+
+async def fail():
+    int("a port")
+
+
+async def be_cancelled():
+    asyncio.current_task().cancel()
+    await asyncio.sleep(99)
+
+
+async def unhandled(timed):
+    await timed
+
+
+async def replaced(timed):
+    try:
+        await timed
+    except TimeoutError:
+        await asyncio.sleep(0)
+        raise ValueError("too slow") from None
+
+
+def handled(then, *, in_handler=False):
+    async def check(timed):
+        try:
+            await timed
+        except TimeoutError:
+            if in_handler:
+                await then()
+        await then()
+
+    return check
+
+
+ENDINGS = {
+    "unhandled": (True, unhandled),
+    "replaced": (True, replaced),
+    "success": (False, handled(lambda: asyncio.sleep(0))),
+    "error": (False, handled(fail)),
+    "error in the handler": (False, handled(fail, in_handler=True)),
+    "cancellation": (False, handled(be_cancelled)),
+    "cancellation in the handler": (False, handled(be_cancelled, in_handler=True)),
+    "another timeout": (False, handled(lambda: asyncio.wait_for(asyncio.sleep(99), 0.01))),
+}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+async def test_only_a_timeout_that_ends_the_block_keeps_the_lock(locks, ending):
+    keeps, finish = ENDINGS[ending]
+
+    async def check(timeout, wait, process):
+        name = f"{timeout}-{wait}".replace(" ", "-")
+
+        @coord.lock(name)
+        async def block():
+            await finish(TIMEOUTS[timeout](WAITS[wait](process)))
+
+        try:
+            await asyncio.gather(block(), return_exceptions=True)
+            if keeps:
+                assert locks.is_held(name), name
+            else:
+                await eventually(lambda: not locks.is_held(name))
+        finally:
+            await end(process)
+
+    cases = [(timeout, wait, await start()) for timeout in TIMEOUTS for wait in WAITS]
+    await asyncio.gather(*starmap(check, cases))
+
+
+@pytest.mark.parametrize("timeout", TIMEOUTS)
+async def test_a_timeout_that_a_task_of_the_block_has_handled_does_not_count(locks, timeout):
+    async def start_server():
+        with suppress(TimeoutError):
+            await TIMEOUTS[timeout](server.wait())
+        task.cancel()
+        await asyncio.sleep(99)
+
+    @coord.lock("jobs")
+    async def block():
+        await asyncio.gather(start_server())
+
+    server = await start()
+    try:
+        await asyncio.wait({task := asyncio.create_task(block())})
+        await eventually(lambda: not locks.is_held("jobs"))
+    finally:
+        await end(server)
+
+
+@pytest.mark.parametrize("pipe", PIPES)
+@pytest.mark.parametrize("wrap", [lambda wait: wait, asyncio.gather, asyncio.shield])
+async def test_a_pipe_counts_if_coord_cancels_the_block(locks, pipe, wrap):
+    with suppress(coord.errors.LockLost):
+        async with coord.lock("jobs") as grant:
+            process = await start()
+            asyncio.get_running_loop().call_later(0.01, locks.lose, "jobs")
+            await wrap(PIPES[pipe](process))
+    awaited = [one.pid for one in grant._use.processes()]
+    await end(process)
+    assert awaited == [process.pid]
 
 
 async def test_a_server_and_a_shared_helper_do_not_keep_the_lock(locks):
