@@ -73,7 +73,7 @@ def _wrong_order(record: Record, work: Work, earlier: Sequence[Work]) -> Iterato
     if any(other.term > work.term for other in earlier):
         yield "12", "worked after it had held a higher term"
     messages = [("Released", at) for term, at in record.released.items() if term >= work.term]
-    if closed := record.closed.get(record.grants.get(work.term, b"")):
+    if closed := record.closed.get(record.session_of(work.term)):
         messages.append(("Close", closed))
     for message, at in messages:
         if work.start <= at < work.end:

@@ -14,6 +14,7 @@ from coord.api.v1.member_pb2 import (
     SessionRequest,
     SessionResponse,
 )
+from coord.core.ids import SESSION_ID_BYTES
 
 OUTER = "-outer"
 """Ends the name of a group in whose work a lock is taken. Its terms are not recorded."""
@@ -58,8 +59,8 @@ class Record:
         """By session and sequence number: when the heartbeat arrived."""
         self.renewals: dict[bytes, list[tuple[float, float]]] = defaultdict(list)
         """By session: when each acknowledgement left, and the deadline that it allows."""
-        self.grants: dict[int, bytes] = {}
-        """The session of each term."""
+        self.grants: dict[int, list[bytes]] = {}
+        """The ids of each term's session. The answer to a repeated Open has another id."""
         self.released: dict[int, float] = {}
         self.closed: dict[bytes, float] = {}
         """When the first Released of a term, and the first Close of a session, arrived."""
@@ -115,12 +116,13 @@ class Record:
                     if sent := self.beats[ack.session_id].get(ack.sequence):
                         deadline = sent + self._leases.get(ack.session_id, 0)
                         self.renewals[ack.session_id].append((now(), deadline))
-            case "roles":
+            case "roles" if not self._is_unused_copy(response.roles.session_id):
                 self.roles = response.roles
                 if self.roles.HasField("release_timeout"):
                     self.release_timeout = self.roles.release_timeout.ToMilliseconds()
                 for owned in self.roles.owned:
-                    self.grants.setdefault(owned.term, self.roles.session_id)
+                    if self.roles.session_id not in self.grants.setdefault(owned.term, []):
+                        self.grants[owned.term].append(self.roles.session_id)
             case "closed" if self.renewals[response.closed.session_id]:
                 self._first_session_ended = True
 
@@ -141,8 +143,13 @@ class Record:
         if reply.HasField("roles"):
             self.received(SessionResponse(roles=reply.roles))
 
+    def session_of(self, term: int) -> bytes:
+        """The id under which the client has the term: the one whose lease the nodes have renewed."""
+        ids = self.grants.get(term, [b""])
+        return next((one for one in ids if self.renewals[one]), ids[0])
+
     def renewals_of(self, term: int) -> list[tuple[float, float]]:
-        return self.renewals[self.grants.get(term, b"")]
+        return self.renewals[self.session_of(term)]
 
     def deadline(self, term: int) -> float:
         """When the lease first runs out after the term's work began; 0 if it began without one."""
@@ -152,6 +159,13 @@ class Record:
             if at <= max(began, deadline):
                 deadline = max(deadline, until)
         return deadline
+
+    def _is_unused_copy(self, session: bytes) -> bool:
+        """Whether the client knows this session only by the id from another answer to its Open."""
+        used = [one for one, beats in self.beats.items() if beats]
+        return session not in used and any(
+            one[:SESSION_ID_BYTES] == session[:SESSION_ID_BYTES] for one in used
+        )
 
     def _found(self, rule: str, text: str) -> None:
         if (finding := Finding((rule,), f"{self.name} {text}")) not in self.findings:
