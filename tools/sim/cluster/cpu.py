@@ -11,7 +11,6 @@ from typing import Any
 
 from coord.core.events import Event, Renewed
 from coord.core.ids import NodeName
-from coord.core.levels import FEATURE_LEVEL
 from coord.server.monitoring.overload import LoadMeter
 from coord.store.v1 import peer_pb2
 from tools.sim.cluster.node import SimNode
@@ -74,7 +73,7 @@ class LimitedNode(SimNode):
         """Models `Coordinator.report`."""
         report = self.reports[self.name] = peer_pb2.NodeReport(
             node=self.name,
-            feature_level=FEATURE_LEVEL,
+            feature_level=self.feature_level,
             free_bytes=self.disk.free_bytes(),
             streams=len(self.waiters.streams),
             busy_with_members=self.load.busy,

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from coord.core.cluster_time import TOLERANCE_MS
 from coord.core.commands import SetPause
 from coord.core.ids import GroupName, WallMs
-from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import State
 from coord.store.v1 import peer_pb2
 from tools.sim.cluster.node import SimNode
@@ -86,6 +85,8 @@ def _send_reports(sim: FaultContext, then: Callable[[], None]) -> None:
 
 
 def _report(node: SimNode) -> peer_pb2.Envelope:
-    report = peer_pb2.NodeReport(role=node.engine.status().role.value, feature_level=FEATURE_LEVEL)
+    report = peer_pb2.NodeReport(
+        role=node.engine.status().role.value, feature_level=node.feature_level
+    )
     node.replica.cluster_clock.add_to_report(report)
     return peer_pb2.Envelope(talk=peer_pb2.Talk(node_report=report))
