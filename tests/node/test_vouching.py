@@ -10,7 +10,9 @@ from coord.core import commands as c
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening
+from coord.core.vouching import request_for
 from coord.node.vouching.exchange import Exchange
+from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
 from tests.support.node.replicas import PAYMENTS, Replicas
 
@@ -182,6 +184,34 @@ def test_a_node_with_entries_that_it_does_not_read_vouches_for_nothing(monkeypat
     monkeypatch.setattr("coord.node.vouching.exchange.UNAPPLIED_MAX", 0)
     cluster.set_syncs(inf)
     assert not cluster.renews(1)
+
+
+def test_a_node_vouches_for_nothing_while_it_installs_a_snapshot():
+    """Its state still has the session, and its log no longer has the entry that ended it."""
+    cluster = Cluster()
+    far, state = cluster.far, cluster.far.replica.state
+
+    def vouches():
+        request = request_for(state, cluster.handle, 0)
+        ask = peer_pb2.AskVouch(
+            voters=far.replica.vouching.voter.voters.id, beats=[request._asdict()]
+        )
+        message = peer_pb2.Vouching(ask_vouch=ask)
+        return far.replica.vouching.receive(state, cluster.near.name, message) is not None
+
+    cluster.cut = {frozenset((far.name, name)) for name in cluster.names}
+    cluster.leader.replica.disconnected(far.name)
+    ending = c.Ending(handle=cluster.handle, cause=Cause.ASSERTED)
+    cluster.submit(cluster.near, c.Transfer(request_id="now", endings=(ending,)))
+    for number in range(150):
+        cluster.create(cluster.leader, f"group-{number}")
+    assert vouches()
+    far.install_ms, cluster.cut = inf, set()
+    cluster.connect(far.name)
+    cluster.until(lambda: far.engine.status().first_index > state.applied + 1)
+    assert far.replica.state is state
+    assert cluster.handle in state.sessions
+    assert not vouches()
 
 
 def test_a_restarted_node_does_not_use_its_earlier_poll_numbers():

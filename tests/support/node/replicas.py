@@ -34,6 +34,8 @@ class OneNode:
         self.failed: dict[str, Exception] = {}
         self.sync_ms = 0.0
         """How long each sync takes, including one that has begun."""
+        self.install_ms = 0.0
+        """The same for a sync with the leader's snapshot."""
         self.vouched: list[tuple[Handle, int]] = []
         self.start()
 
@@ -73,7 +75,8 @@ class OneNode:
         for peer, message in ready.early:
             self.cluster.send(self.name, peer, peer_pb2.Envelope(raft=message))
         ready.early.clear()
-        if ready.must_sync and now_ms < since_ms + self.sync_ms:
+        sync_ms = max(self.sync_ms, self.install_ms if ready.install is not None else 0)
+        if ready.must_sync and now_ms < since_ms + sync_ms:
             for peer, envelope in self.replica.poll_sync():
                 self.cluster.send(self.name, peer, envelope)
             self.due_ms = now_ms + self.engine.poll_ms
