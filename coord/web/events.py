@@ -155,7 +155,8 @@ class EventStream:
         transitions_stale, self._transitions_stale = self._transitions_stale, False
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                status = await self._call("GetStatus", b"")
+                request = admin_pb2.GetStatusRequest(omit_healthy_locks=True)
+                status = await self._call("GetStatus", request.SerializeToString())
                 transitions = await self._fetch_transitions() if transitions_stale else None
             await self._state.update(
                 self._coordinator, admin_pb2.GetStatusResponse.FromString(status), transitions

@@ -10,7 +10,7 @@ import grpc.aio
 import pytest
 
 import coord
-from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.api.v1 import admin_pb2, admin_pb2_grpc, member_pb2, member_pb2_grpc
 from coord.config.access import token_digest
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.lock_names import group_for
@@ -110,6 +110,20 @@ async def test_operators_find_a_lock_by_its_string_and_overviews_only_count_it(t
             assert result.exit_code == code, result.output
             return result.output
 
+        async def overview():
+            """What the dashboard and /metrics ask for."""
+            async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
+                admin = admin_pb2_grpc.AdminServiceStub(channel)
+                status = await admin.GetStatus(admin_pb2.GetStatusRequest(omit_healthy_locks=True))
+                listed = await admin.ListGroups(
+                    admin_pb2.ListGroupsRequest(omit_healthy_locks=True)
+                )
+            [both] = {
+                (frozenset(g.name for g in one.groups), one.unlisted_locks)
+                for one in (status, listed)
+            }
+            return both
+
         await coordctl(cluster, "lock", "--create", "--min-hold", "1h", "--", "-Müller", "true")
         with pytest.raises(LockTimeout, match="minimum hold"):
             async with coord.lock("-Müller", **options):
@@ -131,8 +145,10 @@ async def test_operators_find_a_lock_by_its_string_and_overviews_only_count_it(t
             status = await output("status")
             assert "2 temporary locks" in status
             assert "orders" not in status
+            assert await overview() == ({"reports", "brief"}, 2)
             for command in ("explain", "history", "member list", "role", "pause"):
                 await output(f"{command} orders/17")
+            assert await overview() == ({"reports", "brief", group_for("orders/17")}, 1)
         assert "paused" in await output("status")
         assert group_for("orders/17") in await output("group create orders/17", 3)
         assert "513 bytes" in await output(f"group show {'a' * 513}", 2)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from coord.api.v1 import types_pb2
+from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
 from coord.errors import Unavailable
@@ -57,6 +57,8 @@ async def test_first_event_is_complete_and_later_ones_are_deltas(serving: Any) -
         async with watching(port) as stream:
             first = await stream.next()
             assert first["complete"]
+            request = admin_pb2.GetStatusRequest.FromString(dict(port.api.requests)["GetStatus"])
+            assert request.omit_healthy_locks
             assert [event["name"] for event in first["groups"]] == ["payments", "orders", "old"]
             assert first["leases"]["payments"] == {"a": [2000, 10, None]}
 

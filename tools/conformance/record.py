@@ -144,7 +144,7 @@ class Record:
             self.received(SessionResponse(roles=reply.roles))
 
     def session_of(self, term: int) -> bytes:
-        """The id under which the client has the term: the one whose lease the nodes have renewed."""
+        """The id under which the client has the term: the one whose lease was renewed."""
         ids = self.grants.get(term, [b""])
         return next((one for one in ids if self.renewals[one]), ids[0])
 

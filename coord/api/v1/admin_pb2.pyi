@@ -9,10 +9,12 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class GetStatusRequest(_message.Message):
-    __slots__ = ("compare_state",)
+    __slots__ = ("compare_state", "omit_healthy_locks")
     COMPARE_STATE_FIELD_NUMBER: _ClassVar[int]
+    OMIT_HEALTHY_LOCKS_FIELD_NUMBER: _ClassVar[int]
     compare_state: bool
-    def __init__(self, compare_state: bool = ...) -> None: ...
+    omit_healthy_locks: bool
+    def __init__(self, compare_state: bool = ..., omit_healthy_locks: bool = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
     __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "warning_details", "quorum", "violations", "epoch", "timing", "condition", "rollback", "client_certificates", "unlisted_locks")
@@ -166,10 +168,12 @@ class GetGroupResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[_types_pb2.Group, _Mapping]] = ...) -> None: ...
 
 class ListGroupsRequest(_message.Message):
-    __slots__ = ("omit_min_holds",)
+    __slots__ = ("omit_min_holds", "omit_healthy_locks")
     OMIT_MIN_HOLDS_FIELD_NUMBER: _ClassVar[int]
+    OMIT_HEALTHY_LOCKS_FIELD_NUMBER: _ClassVar[int]
     omit_min_holds: bool
-    def __init__(self, omit_min_holds: bool = ...) -> None: ...
+    omit_healthy_locks: bool
+    def __init__(self, omit_min_holds: bool = ..., omit_healthy_locks: bool = ...) -> None: ...
 
 class ListGroupsResponse(_message.Message):
     __slots__ = ("header", "groups", "unlisted_locks")

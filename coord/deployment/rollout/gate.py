@@ -27,6 +27,7 @@ LAG_MAX = 1000
 """In log entries. A busy cluster's followers are always a little behind."""
 ROLES = ("leader", "follower", "observer")
 REPLICATING = (types_pb2.REPLICATION_STATE_STREAMING, types_pb2.REPLICATION_STATE_CATCHING_UP)
+STATUS_REQUEST = admin_pb2.GetStatusRequest(omit_healthy_locks=True)
 NO_ANSWER = (Unavailable, PermissionDenied, Unauthenticated)
 """The access rule for this machine may be among the changes that the nodes have yet to get."""
 
@@ -71,7 +72,7 @@ class HealthGate:
     def look(self) -> Status | None:
         self.status = None
         try:
-            response = self.client().call(admin_pb2.GetStatusRequest(), Status)
+            response = self.client().call(STATUS_REQUEST, Status)
         except NO_ANSWER as error:
             self.why_unknown = error.message
             self.close()  # A channel that has failed would wait before it connects again.
@@ -132,7 +133,7 @@ class HealthGate:
     def _ask_each(self) -> tuple[list[Status], int]:
         """The responses, and the number of nodes that gave none."""
         try:
-            responses, errors = self.client().call_each(admin_pb2.GetStatusRequest(), Status)
+            responses, errors = self.client().call_each(STATUS_REQUEST, Status)
         except NO_ANSWER:
             return [], 0
         return responses, len(errors)

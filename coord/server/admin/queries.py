@@ -5,7 +5,7 @@
 import asyncio
 import heapq
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Collection, Iterable
 from itertools import islice
 from typing import Final
 
@@ -64,6 +64,8 @@ DEFAULT_LIMIT: Final = 100
 """Entries returned if the request sets no limit."""
 ITEMS_PER_STEP: Final = 100
 """Slots and members that are converted before the event loop runs other work: a few ms."""
+OMITTED_ITEMS: Final = 0.2
+"""What a lock that is left out counts towards that."""
 NOT_SERVING_MAX: Final = 4
 """Owners that do not serve, with a warning each. `coordctl member list` shows all."""
 CHECK_INTERVAL_S: Final = 5.0
@@ -96,9 +98,9 @@ class Queries:
         coordinator = self._coordinator
         if request.compare_state:
             coordinator.compare_state()
-        names = without_dormant(coordinator.state)
-        unlisted = len(coordinator.state.groups) - len(names)
-        groups = await self._describe(names, call.staleness)
+        groups, unlisted = await self._describe(
+            without_dormant(coordinator.state), call.staleness, request.omit_healthy_locks
+        )
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().hears_majority
         timing, too_slow = self._timing_monitor.evaluate() if self._timing_monitor else (None, [])
@@ -160,8 +162,7 @@ class Queries:
     ) -> admin_pb2.ListGroupsResponse:
         state = self._coordinator.state
         names = without_dormant(state) if request.omit_min_holds else state.groups
-        unlisted = len(state.groups) - len(names)
-        groups = await self._describe(names, call.staleness)
+        groups, unlisted = await self._describe(names, call.staleness, request.omit_healthy_locks)
         return admin_pb2.ListGroupsResponse(
             header=self._headers.now(), groups=groups, unlisted_locks=unlisted
         )
@@ -229,18 +230,40 @@ class Queries:
         )
 
     async def _describe(
-        self, names: Iterable[GroupName], staleness: types_pb2.Staleness | None
-    ) -> list[types_pb2.Group]:
-        groups, items = [], 0
+        self,
+        names: Collection[GroupName],
+        staleness: types_pb2.Staleness | None,
+        omit_healthy_locks: bool,
+    ) -> tuple[list[types_pb2.Group], int]:
+        """The groups of these names, and the number of the state's groups that are left out."""
+        groups, items = [], 0.0
+        unlisted = len(self._coordinator.state.groups) - len(names)
         for name in sorted(names):
             if items >= ITEMS_PER_STEP:
                 items = 0
                 await asyncio.sleep(0)
-            group = self._coordinator.state.groups.get(name)
-            if group is not None:
+            if (group := self._coordinator.state.groups.get(name)) is None:
+                continue
+            if (
+                omit_healthy_locks
+                and group.temporary
+                and (staleness or self._is_healthy_lock(group))
+            ):
+                unlisted += 1
+                items += OMITTED_ITEMS
+            else:
                 groups.append(self.group_to_proto(group, staleness))
                 items += len(group.slots) + len(groups[-1].members)
-        return groups
+        return groups, unlisted
+
+    def _is_healthy_lock(self, group: Group) -> bool:
+        """Whether a temporary group is in ordinary use. That is cheaper than describing it."""
+        state = self._coordinator.state
+        if state.quiet_ms or group.pause or group.deleting or group.routers or group.failsafe:
+            return False
+        holders = (self._coordinator.facts(slot.owner) for slot in group.slots if slot.owner)
+        is_moving = any(slot.release for slot in group.slots)
+        return not is_moving and not any(facts and facts.report.detail for facts in holders)
 
     async def _check_invariants(self) -> list[str]:
         now_s = self._clock.engine_s()
