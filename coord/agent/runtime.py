@@ -102,9 +102,8 @@ class AgentRuntime:
             discover=config.discover,
             clock=self._clock,
         )
-        cluster = str(config.discover.cluster.expected)
         self._sdk_programs = {
-            member.name: SdkProgram(member, cluster=cluster, host_clock=config.host_clock)
+            member.name: SdkProgram(member, config)
             for member in config.members
             if member.program.run == Run.SDK
         }

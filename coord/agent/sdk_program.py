@@ -2,7 +2,7 @@
 
 The agent has no session for it and sets no kill deadline, because the SDK enforces the lease. The
 program runs under a guardian, so it outlives a reload or a crash of the agent, and starts again
-only when all of its earlier processes have exited.
+only when all of its earlier processes have exited, and their session has ended.
 """
 
 import asyncio
@@ -13,13 +13,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from coord.agent import earlier_session
+from coord.agent.config.load import AgentConfig
 from coord.agent.config.member import MemberConfig
 from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
-from coord.system import SystemClock
+from coord.client.transport.pool import ChannelPool
+from coord.system import SystemClock, SystemRandomSource
 
 log = logging.getLogger("coord.agent")
 
@@ -29,23 +32,28 @@ STABLE_S: Final = 10
 
 
 class SdkProgram:
-    def __init__(self, settings: MemberConfig, *, cluster: str, host_clock: str) -> None:
+    def __init__(self, settings: MemberConfig, config: AgentConfig) -> None:
         self._settings = settings
+        self._config = config
         self.guardian_name = f"program {settings.member.group} {settings.member.id}"
         """Not the member's name, so a reload that changes `run` takes over no program."""
-        self._environment = _environment(settings, cluster, host_clock)
+        cluster = str(config.discover.cluster.expected)
+        self._environment = _environment(settings, cluster, config.host_clock)
         self._process: GuardedProcess | None = None
         self._exits = 0
         """Since the program last ran for STABLE_S."""
         self._last_exit = ""
+        self._delay_reason = ""
+        """Why the next start has to wait, if it does."""
 
     def status(self) -> dict[str, object]:
         """For `coord-agent status`, from which `coordctl deploy` reads `exits` and `trouble`."""
+        ended = f"the program has ended: {self._last_exit}" if self._exits else ""
         return {
             "role": "unknown",
             "program": "running" if self._process else "stopped",
             "exits": self._exits,
-            "trouble": f"the program has ended: {self._last_exit}" if self._exits else "",
+            "trouble": "; ".join(filter(None, (ended, self._delay_reason))),
         }
 
     async def run(self, parent: ParentClient, stop: asyncio.Event) -> None:
@@ -79,6 +87,10 @@ class SdkProgram:
             processes.close()
 
     async def _run_once(self, processes: GuardianClient, stopping: asyncio.Future[Any]) -> None:
+        if self._process is None:
+            await self._await_earlier_session(stopping)
+            if stopping.done():
+                return
         process = self._process = self._process or self._start(processes)
         either: list[asyncio.Future[Any]] = [process.ended, stopping]
         wait = partial(asyncio.wait, either, return_when=asyncio.FIRST_COMPLETED)
@@ -92,6 +104,35 @@ class SdkProgram:
         self._exits += 1
         log.warning("the program has ended (%s), and restarts in %g s", self._last_exit, delay_s)
         await asyncio.wait([stopping], timeout=delay_s)
+
+    async def _await_earlier_session(self, stopping: asyncio.Future[Any]) -> None:
+        config, member = self._config, self._settings.member
+        pool = ChannelPool(
+            config.endpoints,
+            tls=config.tls,
+            token=config.token or None,
+            clock=SystemClock(),
+            rng=SystemRandomSource(),
+            discover=config.discover,
+        )
+        waiting = asyncio.create_task(
+            earlier_session.wait_until_ended(
+                pool, member.group, member.id, member.address, self._note_delay
+            )
+        )
+        try:
+            await asyncio.wait([waiting, stopping], return_when=asyncio.FIRST_COMPLETED)
+            if waiting.done():
+                waiting.result()
+        finally:
+            waiting.cancel()
+            self._delay_reason = ""
+            await pool.close()
+
+    def _note_delay(self, reason: str) -> None:
+        if reason != self._delay_reason:
+            log.warning("%s", reason)
+        self._delay_reason = reason
 
     def _start(self, processes: GuardianClient) -> GuardedProcess:
         program = self._settings.program
@@ -117,13 +158,15 @@ def _environment(settings: MemberConfig, cluster: str, host_clock: str) -> dict[
         "COORD_TOKEN": member.token,
         "COORD_HOST_CLOCK": host_clock,
     }
+    path = os.get_exec_path()
+    if not os.environ.get("COORD_OWN_PYTHON"):  # `deploy` sets it for a service's own environment.
+        path.insert(0, str(Path(sys.executable).parent))  # So that `python3` has the SDK.
     return {
         "COORD_GROUP": member.group,
         "COORD_MEMBER": member.id,
         "COORD_ADDRESS": member.address,
         "COORD_ENDPOINTS": ",".join(member.endpoints),
         **{name: str(value) for name, value in optional.items() if value},
-        # So `python3` is the agent's own, which has the SDK.
-        "PATH": os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()]),
+        "PATH": os.pathsep.join(path),
         "PYTHONUNBUFFERED": os.environ.get("PYTHONUNBUFFERED", "1"),
     }

@@ -3,14 +3,17 @@
 import asyncio
 import signal
 import sys
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
+import coord
+from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
 from tools.polling import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 trap 'sleep 1; echo stopped >>log; exit' TERM
@@ -19,6 +22,86 @@ while [ "$COORD_ROLE" ]; do sleep 0.1; done
 """
 
 
+# Records whether the nodes name an owner when it starts, as a router would see it. Its first run
+# then becomes primary and crashes.
+CRASHING = """
+import os, pathlib, coord.sync
+options, log = coord.from_environment(), pathlib.Path("log")
+is_first = not log.read_text()
+with coord.sync.Client(**options) as client, log.open("a") as file:
+    print("owned" if client.primary("payments") else "vacant", file=file)
+with coord.sync.Member("payments", "a", **options) as member:
+    member.run_while_primary(lambda grant, stop: os._exit(1) if is_first else stop.wait())
+"""
+ADDRESS = "127.0.0.1:9001"
+
+
+@asynccontextmanager
+async def sdk_agent(folder, endpoint, command="sh -c 'echo started >>log; exec sleep 600'"):
+    (folder / "log").touch()
+    (folder / "agent.toml").write_text(
+        f'[agent]\nstate = "{folder}/state"\n'
+        f'[member]\ngroup = "payments"\nid = "a"\naddress = "{ADDRESS}"\n'
+        f'endpoints = ["{endpoint}"]\n[process]\ncommand = "{command}"\nrun = "sdk"\n'
+    )
+    line = (Path(sys.executable).with_name("coord-agent"), "--config", folder / "agent.toml")
+    agent = await asyncio.create_subprocess_exec(*line, cwd=folder, start_new_session=True)
+    try:
+        yield lambda: (folder / "log").read_text().split()
+    finally:
+        agent.terminate()
+        await agent.wait()
+
+
+async def is_delayed(folder):
+    try:
+        return "earlier session" in (await ask(f"{folder}/state/agent.sock", "status"))["trouble"]
+    except (coord.errors.Unavailable, KeyError):
+        return False
+
+
+async def test_a_crashed_program_starts_again_only_when_its_session_has_ended(tmp_path):
+    (tmp_path / "program.py").write_text(CRASHING)
+    async with (
+        LocalCluster(tmp_path / "cluster", nodes=1) as cluster,
+        sdk_agent(tmp_path, cluster.endpoints[0], "python3 program.py") as log,
+    ):
+        await eventually(lambda: len(log()) > 1)
+        assert log()[:2] == ["vacant", "vacant"]
+
+
+@pytest.mark.extended
+async def test_a_live_session_at_the_same_address_is_waited_for_and_not_ended(tmp_path):
+    async with LocalCluster(tmp_path / "cluster", nodes=1) as cluster:
+        clone = coord.Member("payments", "a", endpoints=cluster.endpoints, address=ADDRESS)
+        async with clone, sdk_agent(tmp_path, cluster.endpoints[0]) as log:
+            await eventually(lambda: is_delayed(tmp_path))
+            await asyncio.sleep(4)  # Longer than the lease.
+            assert (log(), clone.is_primary()) == ([], True)
+            await clone.close()
+            await eventually(log)
+
+
+@pytest.mark.extended
+async def test_a_live_session_at_another_address_delays_no_start(tmp_path):
+    async with LocalCluster(tmp_path / "cluster", nodes=1) as cluster:
+        other = coord.Member("payments", "a", endpoints=cluster.endpoints, address="127.0.0.2:9001")
+        async with other, sdk_agent(tmp_path, cluster.endpoints[0]) as log:
+            await eventually(log)
+            assert other.is_primary()
+
+
+@pytest.mark.extended
+async def test_a_delayed_program_starts_when_the_nodes_are_down(tmp_path):
+    async with LocalCluster(tmp_path / "cluster", nodes=1) as cluster:
+        clone = coord.Member("payments", "a", endpoints=cluster.endpoints, address=ADDRESS)
+        async with clone, sdk_agent(tmp_path, cluster.endpoints[0]) as log:
+            await eventually(lambda: is_delayed(tmp_path))
+            await cluster.kill("n1")
+            await eventually(log, timeout_s=60)
+
+
+@pytest.mark.extended
 async def test_a_reload_to_sdk_lets_the_old_program_stop_and_the_new_one_restart(tmp_path):
     file, log = tmp_path / "agent.toml", tmp_path / "log"
     log.touch()
@@ -29,7 +112,7 @@ async def test_a_reload_to_sdk_lets_the_old_program_stop_and_the_new_one_restart
             f'[member]\ngroup = "payments"\nid = "a"\nendpoints = ["{cluster.nodes["n1"].api}"]\n'
             '[process]\ncommand = "sh program"\n'
         )
-        file.write_text(text)
+        file.write_text(f'{text}run = "primary"\n')
         command = (Path(sys.executable).with_name("coord-agent"), "--config", file)
         agent = await asyncio.create_subprocess_exec(*command, cwd=tmp_path, start_new_session=True)
         try:
