@@ -27,7 +27,7 @@ from coord.system import SystemClock, SystemRandomSource
 log = logging.getLogger("coord.agent")
 
 RESTART_DELAYS_S: Final = (0.2, 1, 3, 10)
-"""After consecutive early exits. The last value repeats."""
+"""The delays after consecutive early exits. The last repeats."""
 STABLE_S: Final = 10
 
 
@@ -36,18 +36,18 @@ class SdkProgram:
         self._settings = settings
         self._config = config
         self.guardian_name = f"program {settings.member.group} {settings.member.id}"
-        """Not the member's name, so a reload that changes `run` takes over no program."""
+        """The guardian's name; not the member's, so changing `run` takes over no program."""
         cluster = str(config.discover.cluster.expected)
         self._environment = _environment(settings, cluster, config.host_clock)
         self._process: GuardedProcess | None = None
         self._exits = 0
-        """Since the program last ran for STABLE_S."""
+        """The exits since it last ran for STABLE_S."""
         self._last_exit = ""
         self._delay_reason = ""
         """Why the next start has to wait, if it does."""
 
     def status(self) -> dict[str, object]:
-        """For `coord-agent status`, from which `coordctl deploy` reads `exits` and `trouble`."""
+        """The fields of `coord-agent status`. `coordctl deploy` reads `exits` and `trouble`."""
         ended = f"the program has ended: {self._last_exit}" if self._exits else ""
         return {
             "role": "unknown",
@@ -57,7 +57,7 @@ class SdkProgram:
         }
 
     async def run(self, parent: ParentClient, stop: asyncio.Event) -> None:
-        """Returns when `stop` is set and the program has ended."""
+        """Keeps the program running until `stop`, and awaits its end."""
         # After a reload that changes `run`, the former guardian removes the member's own cgroup.
         state = self._settings.state / "sdk"
         for folder in (state.parent, state):
@@ -148,7 +148,7 @@ class SdkProgram:
 
 
 def _environment(settings: MemberConfig, cluster: str, host_clock: str) -> dict[str, str]:
-    """It lacks COORD_WITNESS, which is safe only for a program that registers its children."""
+    """Its variables, without COORD_WITNESS, which is safe only if it registers its children."""
     member, tls = settings.member, settings.member.tls
     optional = {
         "COORD_CLUSTER": cluster,

@@ -121,7 +121,7 @@ def read_member(
 
 
 def _refuse_role_settings(table: Table, sections: Table, connection: Mapping[str, Any]) -> None:
-    """They act only through a session of the agent."""
+    """Refuses keys that need the agent's own session."""
     process = sections.table("process")
     for where, keys in (
         (table, ("zone", "region", "priority", "nofailover", "drillable")),

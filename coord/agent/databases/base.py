@@ -58,7 +58,7 @@ class DatabaseDriver(Driver):
     disk: DeadDiskRule | None = None
     """What is known about the server's disks, if they are watched."""
     must_kill: bool = False
-    """The demotion was given up. A shutdown could then hang, or report waiting commits as done."""
+    """Whether demotion was given up: a shutdown could hang, or report waiting commits as done."""
 
     @abstractmethod
     async def check(self) -> str:
@@ -77,7 +77,7 @@ class DatabaseDriver(Driver):
         """Keeps the result of `usability` current, until it is cancelled."""
 
     def usability(self) -> Diagnostics:
-        """Only `reachability` and `refusal`. Must not block."""
+        """Reports `reachability` and `refusal`, without blocking."""
         return Diagnostics()
 
     def failover_quorum(self) -> int:
@@ -135,8 +135,8 @@ class DatabaseDriver(Driver):
 
 
 class ServerDriver(DatabaseDriver):
-    """The driver of one kind of server. It runs in a `DriverThread`, so it may wait for files. That
-    also runs the hooks."""
+    """The driver of one kind of server. It runs with the hooks in a `DriverThread`, and may
+    block."""
 
     volumes: Volumes
     group_record: GroupRecord
@@ -149,7 +149,7 @@ class ServerDriver(DatabaseDriver):
 
     @abstractmethod
     def client_sockets(self) -> dict[int, ClientSocket]:
-        """Blocks, so it runs in a thread. Raises OSError or ValueError."""
+        """The clients' connections. Blocks. Raises OSError or ValueError."""
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         return ()

@@ -19,12 +19,12 @@ OTHERS_S: Final = 0.5
 
 
 class DiskWatch:
-    """Runs in the agent's loop, because the driver's may be waiting for the disk."""
+    """Watches the disks from the agent's loop, because the driver's may block."""
 
     def __init__(self, member: str, probe: DiskProbe, record: GroupRecord, clock: Clock) -> None:
         self.rule = DeadDiskRule()
         self.warning: StatusWarning | None = None
-        """Set exactly while the disk is stalled. The other members act on it."""
+        """The warning for the other members, exactly while the disk is stalled."""
         self._member = member
         self._probe = probe
         self._record = record
@@ -75,6 +75,6 @@ class DiskWatch:
 
 
 def _works(member: types_pb2.Member) -> bool:
-    """Agents up to 0.4.0 report no stall. They count until it costs them their session."""
+    """Whether it is live, primary or eligible, and reports no stall (0.4.0 never does)."""
     stalled = any(one.code == DatabaseCode.VOLUME_STALLED.name for one in member.warning_details)
     return member.state == "live" and not stalled and bool(member.slots or not member.ineligible)

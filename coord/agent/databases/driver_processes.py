@@ -10,7 +10,7 @@ from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 
 
 class DriverProcesses:
-    """Implements `Processes`. Create it in the agent's loop, which gets the requests in order."""
+    """`Processes` for a driver's thread. Create it in the agent's loop, which orders requests."""
 
     def __init__(self, guardian: GuardianClient) -> None:
         self._guardian = guardian

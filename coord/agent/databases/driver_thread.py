@@ -39,9 +39,9 @@ T = TypeVar("T")
 
 POLL_S: Final = 0.1
 OUTDATED_MS: Final = 3000
-"""An older copy of the status says nothing about the present."""
+"""The age at which a copy of the status is outdated."""
 SYNC_OUTDATED_MS: Final = 1500
-"""Less than a primary waits for a standby before it commits without it."""
+"""The same for `can_sync`: less than a primary waits for a standby."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,10 +96,10 @@ class DriverThread(DatabaseDriver):
         self._clock = clock
         self._agent_loop = asyncio.get_running_loop()
         self._status = status
-        """The worker replaces it after each call, before each callback, and every POLL_S."""
+        """The driver's status, copied after each call, before each callback, and every POLL_S."""
         self._command: tuple[str, ...] = ()
         self._changing = asyncio.Lock()
-        """Of the worker's loop. A start or role change begins only when the last one has ended."""
+        """The worker's lock, which lets one start or role change run at a time."""
         self.leaving, self.quorum_commit = driver.leaving, driver.quorum_commit
         driver.on_change, driver.on_restart = self._publish, self._forward_restart
         probe = DiskProbe(lambda: driver.volumes.found, clock)
@@ -181,7 +181,7 @@ class DriverThread(DatabaseDriver):
         return age_ms if age_ms >= scaled(OUTDATED_MS) else 0
 
     def _update_serving(self) -> None:
-        """Callers keep finding a primary whose commits began to wait with a stall of its disk."""
+        """Copies `not_serving`, unless a stall of the disk explains the waiting commits."""
         reason = self._status.not_serving
         explained = reason.startswith(COMMITS_WAIT) and self._disk.rule.explains_failures
         if self.not_serving or not explained:
@@ -233,8 +233,8 @@ class DriverThread(DatabaseDriver):
         await self._while_possible(partial(self._call, self._driver.close_sessions))
 
     async def _while_possible(self, work: Work[None]) -> bool:
-        """For the steps of an orderly stop. Returns False if the step was given up, because the
-        disk is dead or the lease has ended."""
+        """Runs a step of an orderly stop. Returns False if it was given up, because the disk is
+        dead or the lease has ended."""
         task = asyncio.create_task(work())
         try:
             while not self._disk.rule.dead:

@@ -25,7 +25,7 @@ SAMPLE_S: Final = 1.0
 OTHER_STEPS_MS: Final = 30_000
 """The limit outside replay. It is longer than a promotion waits for other members."""
 GIVE_WAY_INTERVAL_MS: Final = 300_000
-"""A member gives way at most once in this time. If all have the same unknown problem, none would
+"""The least time between two give-ways. If all members have the same unknown problem, none would
 otherwise wait long enough for it to pass."""
 PROBLEMS: Final = (DatabaseCode.VOLUME_STALLED.name, ReplicationCode.AGENT_LOGIN_FAILS.name)
 
@@ -48,10 +48,10 @@ class PromotionWatch:
         *,
         needs_all_data: bool = False,
     ) -> None:
-        """While `waits_for_disk`, `DeadDiskRule` decides instead. `needs_all_data`: the lineage
-        rules would let a successor go on without acknowledged commits that only this member has."""
+        # While `waits_for_disk`, `DeadDiskRule` decides instead. `needs_all_data`: the lineage
+        # rules would let a successor go on without acknowledged commits that only this member has.
         self.problem = ""
-        """Set while this member gives way. Progress and `stop` clear it."""
+        """Why this member gives way. Progress and `stop` clear it."""
         self.stalled_ms = 0
         """For how long there was no progress, as of the last sample."""
         self._group_record = group_record
@@ -62,7 +62,7 @@ class PromotionWatch:
         self._task: asyncio.Task[None] | None = None
 
     def start(self, sample: Callable[[], Awaitable[Activity]]) -> None:
-        """Call for each attempt. Only the first counts, so that retries are no progress."""
+        """Starts sampling, unless it has begun: retries are no progress."""
 
         async def run() -> None:
             while True:
@@ -74,7 +74,7 @@ class PromotionWatch:
             self._task = asyncio.create_task(run())
 
     def stop(self) -> None:
-        """Call when the server is promoted or has stopped."""
+        """Ends sampling, after the promotion or a stop."""
         if self._task:
             self._task.cancel()
         self._task, self.problem = None, ""
@@ -109,8 +109,8 @@ class PromotionWatch:
         return next((one.id for one in others if self._could_do_better(one)), "")
 
     def _could_do_better(self, member: types_pb2.Member) -> bool:
-        """A standby that the lineage rules refuse reports itself failed. One that is behind may be
-        waiting for the same change, or for a lock that only its own promotion would end."""
+        """Whether it could take over. One that is behind may be waiting for the same change, or for
+        a lock that only its own promotion would end."""
         status = member.replication
         is_paused = status.state == ReplicationState.STOPPED.value
         is_behind = status.lag_ms >= PROMOTION_STALL_MS // 2 and not is_paused

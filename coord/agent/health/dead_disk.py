@@ -11,25 +11,25 @@ from typing import Final
 from coord.interfaces import NodeMs
 
 SUSPECT_MS: Final = 1000
-"""From then on, the disk may be why the server does not answer or commit."""
+"""The silence after which the disk may be why the server fails."""
 STALLED_MS: Final = 3000
 PRIMARY_DEAD_MS: Final = 24_000
-"""Leaves 20 s even if an answer counts for time in which a standby's disk had not returned yet."""
+"""When a primary's disk is dead: at least 20 s after a standby's has returned."""
 STANDBY_DEAD_MS: Final = 20_000
-"""Shorter, so that a standby that shares the primary's fault does not become its successor."""
+"""The same for a standby: sooner, so one with the primary's fault does not succeed it."""
 ANSWER_MAX_MS: Final = 3000
 """The most that one answer counts for. Nothing is known about a longer time without one."""
 RECOVERY_MS: Final = 15_000
-"""After a stall, the server needs time for its backlog, and standbys to connect again."""
+"""The time after a stall for the server's backlog and the standbys' reconnection."""
 
 
 class DeadDiskRule:
     def __init__(self) -> None:
         self.stalled = False
         self.dead = False
-        """Stays set until the disk completes something."""
+        """Whether the disk is dead, until it completes something."""
         self.explains_failures = False
-        """A failed check or a waiting commit may be due to the disk, which no restart cures."""
+        """Whether a failed check or a waiting commit may be due to the disk."""
         self._worked_ms: dict[str, int] = {}
         """For how long each other member's disk has worked during this stall."""
         self._counted_ms = NodeMs(0)
@@ -37,7 +37,7 @@ class DeadDiskRule:
         self._recovered_ms = NodeMs(0)
 
     def observe_own(self, now: NodeMs, silent_ms: int) -> None:
-        """`silent_ms`: for how long the member's disk has had work and completed none."""
+        """Records for how long the member's disk has had work and completed none."""
         self.stalled = silent_ms >= STALLED_MS
         if self.stalled:
             self._recovered_ms = now + RECOVERY_MS
@@ -46,7 +46,7 @@ class DeadDiskRule:
         self.explains_failures = silent_ms >= SUSPECT_MS or now < self._recovered_ms
 
     def observe_others(self, now: NodeMs, working: Iterable[str], *, is_primary: bool) -> None:
-        """For each current answer of the nodes. `working`: the members that could do this one's
+        """Counts one current answer of the nodes. `working`: the members that could do this one's
         work, and whose disks are not stalled."""
         if not self.stalled:
             return

@@ -164,8 +164,8 @@ def _backlog_of(check: Check) -> Backlog | None:
 
 
 def _stop_mark(pid: int) -> tuple[bytes, ...]:
-    """Empty unless the process is stopped. It changes if the process runs in between, as one does
-    that is throttled with signals."""
+    """A mark of a stopped process, or empty. It changes if the process runs in between, as when
+    signals throttle it."""
     with suppress(OSError):
         status = Path(f"/proc/{pid}/status").read_bytes()
         if b"\nState:\tT" in status:

@@ -171,7 +171,7 @@ class ProgramRunner:
         self._apply(self._supervisor.checked(self._now(), name, passed, reason, hang))
 
     def _waits_for_disk(self, check: str) -> bool:
-        """Then `DeadDiskRule` decides, and not this check."""
+        """Whether `DeadDiskRule` decides instead of this check."""
         disk = self._driver.disk if isinstance(self._driver, DatabaseDriver) else None
         about_host = self._supervisor.rules.checks[check].host
         return disk is not None and disk.explains_failures and not about_host

@@ -36,7 +36,7 @@ from coord.system.events import wait_at_most
 log = logging.getLogger("coord.agent")
 
 BOOT_MS: Final = 120_000
-"""For this long, nodes that do not answer are no error: their hosts may still be starting."""
+"""How long silent nodes are no error, because their hosts may still be starting."""
 JOIN_TIMEOUT_MS: Final = 10_000
 JOIN_RETRY_S: Final = 1.0
 """Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
@@ -96,7 +96,6 @@ class GroupSession:
         self.close_sessions: Callable[[], Awaitable[None]] | None = None
         """A database's steps before and after routers drain. Set them before `join`."""
         self.disk: DeadDiskRule | None = None
-        """That of a database."""
         self.member = self._new_member(inherited, until_ms)
 
     async def join(
@@ -292,8 +291,8 @@ class GroupSession:
         await self._stopped.wait()
 
     def _let_lease_expire(self) -> None:
-        """A process that waits for a dead disk may never exit, so no stop can be confirmed. The
-        guardian has killed all of them when the lease ends, and none runs again after that."""
+        """Stops renewing, because a process on a dead disk may never exit. The guardian has killed
+        all processes when the lease ends, and none runs again after that."""
         if self.member.lease_left_ms():
             log.error("the server has not exited, and its disk is dead: letting the lease expire")
             self.member.simulate_partition(2 * self.member.lease_ms)

@@ -129,7 +129,7 @@ def blocked_threads(pid: int) -> set[str]:
 
 
 def descendants(pid: int) -> list[int]:
-    """Parents come before their children. May be incomplete."""
+    """The descendants, parents first. May be incomplete."""
     with suppress(MemoryError):
         return _with_descendants(children(pid))
     return []

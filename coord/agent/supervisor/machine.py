@@ -161,8 +161,8 @@ class Supervisor:
         self._retry_at_ms = MemberMs(0)
         """Like `_restart_at_ms`, for a retry that counts as no failure. A new grant clears it."""
         self._return_by_ms = MemberMs(0)
-        """Until then, the program starts despite these delays, and `Stopped` waits until it is
-        ready. See RETURN_MS."""
+        """Until when the program starts despite these delays, and `Stopped` waits for it. See
+        RETURN_MS."""
         self._failed_starts = FailedStarts()
         """Consecutive failed starts (rule 8). Reset once the program has shown that it can start,
         or fails in another way."""
@@ -206,7 +206,6 @@ class Supervisor:
 
     @property
     def unknown_promotion(self) -> bool:
-        """See `Attempt.unknown_promotion`."""
         return self._attempt is not None and self._attempt.unknown_promotion
 
     @property

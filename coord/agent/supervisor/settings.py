@@ -33,8 +33,8 @@ class Rules:
     """Preparing a start differs between primary and standby, and may take long. A role change
     cancels the preparation, and a former primary is restarted as a standby."""
     awaits_standby: bool = False
-    """Interrupting a change to standby would not end it, and it could undo a promotion afterwards.
-    So a promotion waits for it."""
+    """Whether a promotion waits for a change to standby, which if interrupted could go on and undo
+    it."""
     has_data: bool = False
     """The program may be recovering data that no other member has, so a late start does not offer
     its slot to them."""

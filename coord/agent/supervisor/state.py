@@ -88,10 +88,10 @@ class Attempt:
     """The `GroupView.primary` for which on_standby last began, which may be empty. None if the hook
     is due whoever the primary is: at first, after a grant, for a new term, and for a retry."""
     unknown_promotion: bool = False
-    """A promotion has ended with an unknown outcome (rule 3). This is final: a later answer, to a
-    promotion or a demotion, says nothing about the earlier request."""
+    """Whether a promotion has ended with an unknown outcome (rule 3). This is final: a later answer
+    says nothing about the earlier request."""
     returns_at_once: bool = False
-    """It is being stopped for that reason alone, and its member has stepped down."""
+    """Whether it is being stopped for that reason alone, after stepping down."""
 
     @property
     def spawned(self) -> bool:

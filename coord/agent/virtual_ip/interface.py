@@ -37,7 +37,7 @@ when the service has stopped."""
 
 _worker: ContextVar[WorkerLoop] = ContextVar("worker")
 _programs: dict[tuple[str, str], str] = {}
-"""By name and search path."""
+"""Paths by name and search path."""
 _timed_out: dict[asyncio.subprocess.Process, str] = {}
 """Killed runs of `ip` and their commands, until they are seen to have exited. One that waits in the
 kernel can still add an address, so nothing counts as read or removed meanwhile."""

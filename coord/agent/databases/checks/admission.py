@@ -15,7 +15,7 @@ PER_ROUND: Final = 4
 PASS_ROUNDS: Final = 3
 """The fewest rounds from one pass over all kinds to the next."""
 UNCONFIRMED_ROUNDS: Final = 30
-"""A refusal is forgotten after so many rounds in which it could not be compared."""
+"""For how many rounds a refusal is kept while it cannot be compared."""
 SKIPPED_ROUNDS_MAX: Final = 300
 
 
@@ -35,12 +35,12 @@ class Admissions(Protocol):
         """The sessions that an application may need."""
 
     async def why_refused(self, kind: SessionKind, address: str) -> str:
-        """Empty if the server admits it. Without `address`, that is this member's own. No session
-        stays open in an application's database."""
+        """Why the server at `address`, or this member's, refuses the session; empty if it admits
+        it. None stays open in an application's database."""
 
 
 class AdmissionCheck:
-    """Only what fails on the standby is tried on the primary."""
+    """Tries sessions on the standby, and failed ones on the primary."""
 
     def __init__(self, member: str, admissions: Admissions) -> None:
         self.refusal = ""
@@ -50,7 +50,7 @@ class AdmissionCheck:
         self._admissions = admissions
         self._round = self._listed_in = self._failed_in = 0
         self._suspect: SessionKind | None = None
-        """It has failed only on the standby, `_failures` times. Nothing else is tried meanwhile."""
+        """The kind that failed `_failures` times, only on the standby. No other is tried."""
         self._failures = 0
         self._due: list[SessionKind] = []
         """The rest of the current pass."""

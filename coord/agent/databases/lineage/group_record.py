@@ -81,7 +81,7 @@ def nearby(members: Sequence[MemberStatus], primary: str) -> set[str]:
 
 
 class _Client(Client):
-    """Can be used from the driver's thread."""
+    """A `Client` for the driver's thread."""
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         return await on_agent_loop(partial(super()._call, method, request, kind))

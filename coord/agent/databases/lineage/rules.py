@@ -84,7 +84,7 @@ class PromotionCandidate:
     unchanged: bool = False
     """It was verified under an earlier agent, and there was no reboot or restore since."""
     unproven: bool = False
-    """See `Unproven`."""
+    """Whether its history is `Unproven`."""
     forced: bool = False
     """An operator chose it with `coordctl failover --to`."""
 
@@ -175,7 +175,7 @@ def _unanswered(me: PromotionCandidate, record: LineageRecord, holders: Peers) -
 
 
 def _unproven(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> str:
-    """The primary syncs a commit before it sends it, so it has whatever a standby has lost."""
+    """Why unproven members prevent a promotion: only the primary has what they lost."""
     names = {member for member, history in holders.items() if isinstance(history, Unproven)}
     names = (names | {me.member} if me.unproven else names) - {record.primary}
     if not names or not record.primary or me.synchronous_mode == SynchronousMode.OFF:

@@ -136,7 +136,7 @@ class LineageTracker:
 
     @property
     def unproven(self) -> bool:
-        """See `rules.Unproven`."""
+        """Whether its history is `rules.Unproven`."""
         if self.verified or not (self._directory / Flag.UNSYNCED).exists():
             return False
         return not continuity.unchanged(self._directory)

@@ -62,7 +62,7 @@ REFUSALS_MAX: Final = 10
 
 
 class SemisyncDriver(ServerDriver):
-    """See `base.ServerDriver`. Must be created in a running event loop."""
+    """Drives MariaDB or MySQL. Create it in a running event loop."""
 
     def __init__(
         self, identity: Identity, control: ReplicationControl, hooks: HookDriver, clock: Clock
@@ -84,7 +84,7 @@ class SemisyncDriver(ServerDriver):
         self._reserve = ConnectionReserve(self._server)
         self._copies = CopyCheck(self._server, clock)
         self._server_tasks: list[asyncio.Task[None]] = []
-        """Run those two from one start of the server until the next, whatever its role."""
+        """The tasks that last from one start of the server until the next."""
         self._watch = PromotionWatch(
             self._context.group_record,
             clock,
@@ -282,7 +282,7 @@ class SemisyncDriver(ServerDriver):
         self._run(primary)
 
     def _count_refusal(self) -> None:
-        """If the server has no reserve, or clients can use it, only a restart ends them."""
+        """Counts a refused connection, and restarts the server after REFUSALS_MAX."""
         self._refusals += 1
         if self._refusals == REFUSALS_MAX:
             if self._role:  # It may be writable: see `PrimaryMonitor.demote`.

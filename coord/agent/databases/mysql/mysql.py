@@ -42,7 +42,7 @@ UUID_FILE: Final = "auto.cnf"
 AT_END: Final = "has read all relay log"
 REPLICATION: Final = re.compile("(START|STOP|RESET|CHANGE) REPLICA")
 LOCKED_FOR_BACKUP: Final = 3857
-"""STOP REPLICA does not wait for LOCK INSTANCE FOR BACKUP, but fails."""
+"""The error of STOP REPLICA during LOCK INSTANCE FOR BACKUP."""
 BACKUP_ATTEMPTS: Final = 120
 BACKUP_RETRY_S: Final = 0.25
 COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"

@@ -24,13 +24,13 @@ from coord.agent.process.procfs import may_work_in
 log = logging.getLogger("coord.agent")
 
 UNUSED_PID: Final = 99_999_999
-"""Above the limit of Linux, and so are the seven digits that MySQL reads."""
+"""A pid above Linux's limit, also in the seven digits that MySQL reads."""
 SERVER_NAMES: Final = re.compile(rb"postgres|postmaster|mysqld|mariadbd")
 
 
 def may_be_server(pid: int, user: int, data: Path) -> bool:
-    """False only if `pid` is certainly no server on these data. Each works in its data directory.
-    Where that is hidden, as for a process with other capabilities, the program's name decides."""
+    """Whether `pid` could be a server on these data, judged by its working directory. Where that is
+    hidden, as for a process with other capabilities, the program's name decides."""
     if _is_thread(pid) or _is_same(f"/proc/{pid}/exe", "/proc/self/exe"):
         return False
     return _is_same(f"/proc/{pid}/cwd", data) or (
@@ -39,8 +39,8 @@ def may_be_server(pid: int, user: int, data: Path) -> bool:
 
 
 def clear_stale_pids(pid_file: Path, sockets: Sequence[Path]) -> None:
-    """Call it before a start, with the data directory locked. It also clears a number that is not
-    in use, since the next process may get it. The server reports a file that cannot be changed."""
+    """Clears stale pids, even unused ones, which the next process may get. Call it before a start,
+    with the data directory locked. The server reports a file that cannot be changed."""
     if any(map(_is_listening, sockets)):
         return  # That server may be in another pid namespace.
     for path in (pid_file, *(Path(f"{one}.lock") for one in sockets)):
@@ -49,7 +49,7 @@ def clear_stale_pids(pid_file: Path, sockets: Sequence[Path]) -> None:
 
 
 def _clear(path: Path, data: Path) -> None:
-    """It writes in place, so it cannot affect the new file of a server that starts meanwhile."""
+    """Overwrites a stale pid in place, which spares a starting server's new file."""
     with open(os.open(path, os.O_RDWR | os.O_NOFOLLOW), "r+b", buffering=0) as file:
         status = os.fstat(file.fileno())
         if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:

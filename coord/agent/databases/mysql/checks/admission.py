@@ -72,7 +72,7 @@ class MysqlAdmissions:
         return FULL if int(values["Threads_connected"]) >= limit else ""
 
     async def _query(self, address: str, query: str) -> list[Row]:
-        """Keeps none of the primary's connections."""
+        """Runs a query, and keeps no remote connection."""
         if address:
             return await self._server.query(query, endpoint=address, timeout_s=TIMEOUT_S)
         return (await self._server.query_each(query, timeout_s=TIMEOUT_S))[0]

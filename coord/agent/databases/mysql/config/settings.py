@@ -39,7 +39,7 @@ class ServerSettings(Database):
     require_client_cert: bool = False
     """Over TCP, the agent's accounts need a certificate as well as their password."""
     sync_relay_log: bool = True
-    """False: a standby acknowledges a commit before it is on its disk."""
+    """Whether a standby syncs a commit before it acknowledges it."""
     routers: tuple[str, ...] = ()
     """MariaDB only: the hosts and networks that may state a caller's address."""
 

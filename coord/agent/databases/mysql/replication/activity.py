@@ -17,7 +17,7 @@ from coord.system.process import process_stat
 WRITES: Final = """
 SHOW GLOBAL STATUS WHERE variable_name IN ('Innodb_buffer_pool_write_requests',
   'Innodb_os_log_written', 'Innodb_lsn_current', 'Key_write_requests')"""
-"""They also grow while crash recovery rolls back a transaction for which the applier waits."""
+"""Reads the write counters, which also grow while crash recovery rolls back a transaction."""
 READS: Final = """
 SHOW GLOBAL STATUS WHERE variable_name IN ('Innodb_buffer_pool_read_requests', 'Key_read_requests')
 """
@@ -32,7 +32,7 @@ ACTIVE_TICKS: Final = 3
 
 
 class ActivitySampler:
-    """A new one is created for each promotion."""
+    """Samples the activity of one promotion."""
 
     def __init__(self, control: ReplicationControl) -> None:
         self._control = control

@@ -86,7 +86,7 @@ class StandbyMonitor:
         self._blocked = False
         """At the last `check_locks`, it was behind and an applier waited for a lock."""
         self._is_fetched_from = False
-        """At the last `check_locks`, it was behind, and a successor was replicating from it."""
+        """Whether a successor replicated from it while it was behind, at the last `check_locks`."""
         self._needed_by = ""
         """The address of the primary, while this server is being made to replicate from it."""
         self._joining_until = NodeMs(0)
@@ -126,7 +126,7 @@ class StandbyMonitor:
         )
 
     async def _holds_up_successor(self) -> bool:
-        """Whether that needs this standby's transactions, or has no other to confirm commits."""
+        """Whether the successor needs this standby's transactions, or has no other standby."""
         primary = await self._context.try_read(self._needed_by)
         return self._is_fetched_from or bool(primary and primary.semisync and not primary.clients)
 

@@ -28,7 +28,7 @@ def before_start(context: Context) -> str:
 
 
 async def update(context: Context, own: ServerState) -> None:
-    """Call regularly, and before the server gets the options of a reload."""
+    """Updates Flag.UNSYNCED. Call it regularly, and before a reload's options apply."""
     server = context.server
     if _acknowledges(context) and not (own.syncs_relay_log and server.syncs_relay_log):
         server.mark(Flag.UNSYNCED)
@@ -45,7 +45,7 @@ def _acknowledges(context: Context) -> bool:
 
 
 def _at_risk(own: ServerState) -> bool:
-    """A connection goes on acknowledging for a moment after a reload has turned that off."""
+    """Whether it acknowledges unsynced events, as it briefly does even after a reload."""
     return own.ack_active and not own.syncs_relay_log
 
 

@@ -25,19 +25,15 @@ def _paths(data: Path, options: Options) -> tuple[Path, Path]:
 
 
 def sync(data: Path, options: Options) -> None:
-    """Call after a change of the source, before the server acknowledges a commit."""
+    """Syncs both files. Call it between a change of source and an acknowledgement."""
     for path in filter(Path.exists, _paths(data, options)):
         sync_path(path)
         sync_path(path.parent)
 
 
 def repair(settings: ServerSettings, options: Options) -> None:
-    """Call before each start.
-
-    The position goes back to the start of the relay log, and the agent finds the right one by GTID.
-    The stored one may be in a deleted file or, with parallel appliers, after an unapplied
-    transaction.
-    """
+    """Resets the position before each start, and the agent finds the right one by GTID. The stored
+    one may be in a deleted file or, with parallel appliers, after an unapplied transaction."""
     data = settings.data
     source, position = _paths(data, options)
     if source.exists() and not source.read_bytes().strip(b"\0"):

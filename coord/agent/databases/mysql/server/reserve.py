@@ -19,13 +19,13 @@ from coord.system.timeouts import scaled
 log = logging.getLogger("coord.agent")
 
 RESERVED: Final = 64
-"""Logins that are about to be refused need connections too."""
+"""The extra connections, including those for logins being refused."""
 SAVED: Final = "coord.limits"
-"""Has the two former values while they are changed, for the next agent."""
+"""The file with the two former limits, for the next agent."""
 INTERVAL_S: Final = 0.5
 FULL_INTERVAL_S: Final = 0.1
 TIMEOUT_S: Final = 600
-"""No other query has this one, so `Connections.poll` keeps a connection for the reserve alone."""
+"""A timeout that no other query has, so `Connections.poll` keeps a separate connection."""
 LIMITS: Final = (
     "SELECT @@max_connections AS total, @@GLOBAL.max_user_connections AS per_account, "
     "@@SESSION.max_user_connections AS own"
@@ -50,13 +50,13 @@ def _with_reserve(limits: Limits) -> Limits:
 
 
 class ConnectionReserve:
-    """A new one is created for each start of the server."""
+    """Keeps connections free, for one start of the server."""
 
     def __init__(self, server: Server) -> None:
         self.warning: StatusWarning | None = None
         self._server = server
         self._was_full = False
-        """At the last sample. A peak that passes at once changes nothing."""
+        """Whether it was full at the last sample. One peak changes nothing."""
 
     async def run(self) -> NoReturn:
         while True:
@@ -100,7 +100,7 @@ class ConnectionReserve:
         return row
 
     async def _replace(self, old: Limits, new: Limits) -> None:
-        """A value that an operator or a reload has set meanwhile stays."""
+        """Sets the limits, except those that were changed meanwhile."""
         names = ("max_connections", "max_user_connections")
         assignments = (
             f"GLOBAL {name} = "

@@ -21,25 +21,25 @@ from coord.system.timeouts import scaled
 
 SAMPLE_S: Final = 0.25
 TIMEOUT_S: Final = 2.5
-"""Connections are kept by their timeout, so these queries do not occupy that of other reads."""
+"""A timeout that no other query has, so these get their own connection."""
 LEAST_BYTES: Final = 200
 """The growth that counts in one sample: several events, which a failing disk does not manage."""
 LOCK: Final = "'coord.relay_log_grows'"
 HOLD: Final = f"DO GET_LOCK({LOCK}, 0), SLEEP({SAMPLE_S}), RELEASE_LOCK({LOCK})"
-"""One statement, so that an agent that hangs does not keep the lock."""
+"""Holds the lock in one statement, so a hung agent cannot keep it."""
 IS_HELD: Final = f"SELECT IS_USED_LOCK({LOCK}) AS holder"
 ATTEMPTS: Final = 4
-"""The lock is free between two samples."""
+"""Tries, since the lock is free between samples."""
 BACKLOG_MAX: Final = 1000
-"""A standby that lacks more transactions is catching up, and commits should not wait for that."""
+"""The most transactions that a standby may lack while commits wait for it."""
 PAUSE_MAX_MS: Final = 3000
-"""Growth may pause, as for the sync of a full file, for as long as it has lasted, up to this."""
+"""The longest pause of growth, as for a sync. It never exceeds the wait so far."""
 WARN_AFTER_MS: Final = 1000
 WARN_FOR_MS: Final = 5000
 
 
 async def announce_growth(control: ReplicationControl) -> None:
-    """Runs on a standby until it is cancelled."""
+    """Holds the lock while the relay log grows."""
     server, last = control.server, None
     if server.settings.synchronous_mode == SynchronousMode.OFF:
         return
@@ -72,7 +72,7 @@ class LargeTransactions:
         self.warning: StatusWarning | None = None
         self._control = control
         self._checks: dict[str, asyncio.Task[bool]] = {}
-        """At most one for each standby. The first `update` after its end uses the result."""
+        """Each standby's running check. The first `update` after its end uses the result."""
         self._states: dict[str, ServerState] = {}
         """Each standby's last answer."""
         self._until_ms: dict[str, float] = {}
@@ -90,7 +90,7 @@ class LargeTransactions:
         standbys: Mapping[str, ServerState | None],
         listed: Mapping[str, str],
     ) -> None:
-        """`standbys`: see `Promotable.update`. `listed`: the addresses of the promotable ones."""
+        """Sets `storing`. `standbys`: see `Promotable.update`. `listed`: promotable addresses."""
         if not primary.waiting or primary.acknowledged != self._acknowledged:
             self._since_ms = now
         self._acknowledged = primary.acknowledged if primary.waiting else None

@@ -59,9 +59,9 @@ class Promotable:
         ack_count: int = 1,
         storing: Set[str] = frozenset(),
     ) -> tuple[str, ...]:
-        """`standbys`: all other members; None for those without a new answer. `ack_count`: how
-        many of them commits wait for. It is lowered before commits stop waiting altogether.
-        `storing`: see `LargeTransactions`."""
+        """Returns the promotable standbys. `standbys`: all others; None without a new answer.
+        `ack_count`: how many commits wait for; it is lowered before they stop waiting. `storing`:
+        see `LargeTransactions`."""
         seen = {name: at for name, at in self._seen_ms.items() if name in standbys}
         seen |= dict.fromkeys(seen.keys() & storing, now)
         for name, standby in standbys.items():

@@ -22,7 +22,7 @@ TIMEOUT_S: Final = 5
 DATABASES: Final = """
 SELECT datname, pg_get_userbyid(datdba) FROM pg_database
 WHERE datallowconn AND NOT datistemplate AND datconnlimit NOT IN (0, -2)"""
-"""The limit -2 marks a database that is being dropped."""
+"""Lists the usable databases. The limit -2 marks one being dropped."""
 IN_USE: Final = """
 SELECT DISTINCT datname, usename FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND client_addr IS NOT NULL AND application_name <> %s
@@ -38,7 +38,7 @@ WHERE datname = %s AND (
     datconnlimit BETWEEN 0 AND (SELECT count(*) FROM pg_stat_activity WHERE datid = db.oid)
     OR NOT rolsuper AND rolconnlimit
         BETWEEN 1 AND (SELECT count(*) FROM pg_stat_activity WHERE usesysid = owner.oid))"""
-"""The limits do not apply to the agent's own session, which is a superuser's."""
+"""Whether a database or its owner is full, which a superuser would not notice."""
 NO_EVIDENCE: Final = ("25", "28", "40", "55P03", "57", TOO_MANY_CONNECTIONS)
 """The SQLSTATEs for a login trigger that writes, a rule against the agent's own role, a conflict
 with replay, a lock, a start or stop, and a full server."""
@@ -47,7 +47,7 @@ ASKS_FOR_PASSWORD: Final = "no password supplied"
 
 class PostgresAdmissions:
     def __init__(self, server: Server, session: SqlSession) -> None:
-        """`session` stays open on this member's server, so it also works when that is full."""
+        # `session` stays open on this member's server, so it also works when that is full.
         self._server = server
         self._session = session
 
@@ -89,7 +89,7 @@ class PostgresAdmissions:
         return ""
 
     async def _ask_rules(self, kind: SessionKind, address: str) -> str:
-        """Goes only as far as the server's request for a password."""
+        """Tries a login, up to the request for a password."""
         conninfo = self._server.conninfo(
             address,
             dbname=kind.database,

@@ -90,7 +90,7 @@ async def catch_up_with_standby(
 async def _find_standby(
     context: Context, own: ServerState, last_primary: str
 ) -> tuple[str, ServerState] | None:
-    """The first on the same timeline that answers. One is enough for commits."""
+    """The first standby on the same timeline that answers. Commits need only one."""
     me, identifier = context.identity, context.server.require_control().data
 
     async def read(address: str) -> tuple[str, ServerState] | None:
@@ -134,14 +134,14 @@ async def _receive(context: Context, session: SqlSession, target: History) -> Se
 
 
 async def read_candidate(session: SqlSession) -> ServerState:
-    """After a restart, the end of its WAL is known only once replay has got there."""
+    """The state with the end of its WAL, which may require releasing replay."""
     while (state := await read_final_state(session)).received_lsn is None and state.replay_is_held:
         await release_replay(session, state)
     return state
 
 
 def activity_sampler(context: Context, monitor: Monitor) -> Callable[[], Awaitable[Activity]]:
-    """No monitor runs during the last replay."""
+    """Samples activity, also when no monitor runs."""
     recovery, stored = RecoveryProgress(context.server.data), monitor.progress
 
     async def sample() -> Activity:

@@ -26,7 +26,7 @@ log = logging.getLogger("coord.agent")
 INTERVAL_S: Final = 0.5
 EXIT_S: Final = 0.1
 PROMOTION_MS: Final = 30_000
-"""Covers the first connections of a new primary's monitor and of the standbys' agents."""
+"""How long a promotion counts: until its monitor and the standbys' agents connect."""
 END_SESSIONS: Final = f"""
 SELECT pg_terminate_backend(pid) FROM (
   SELECT pid FROM pg_stat_activity JOIN pg_roles ON usesysid = pg_roles.oid
@@ -36,7 +36,7 @@ SELECT pg_terminate_backend(pid) FROM (
         AND current_setting('superuser_reserved_connections') <> '0'
         AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = pg_stat_activity.pid) END
   ORDER BY rolsuper, state <> 'idle', backend_start DESC LIMIT 3) chosen"""
-"""As many as the server reserves by default."""
+"""Ends as many sessions as are reserved by default."""
 
 
 class ConnectionReserve:
@@ -77,8 +77,8 @@ class ConnectionReserve:
             await asyncio.sleep(scaled(INTERVAL_S))
 
     def _end_own_session(self) -> bool:
-        """After a reload, the agent's other sessions may have taken the last connections. Ends the
-        newest idle one of its role, as pg_terminate_backend would."""
+        """Ends the newest idle session of the agent's role, as pg_terminate_backend would. After a
+        reload, those may have taken the last connections."""
         parent, found = postmaster_pid(self._server.data), []
         own = f": {self._server.settings.role} postgres ".encode()
         with suppress(OSError):

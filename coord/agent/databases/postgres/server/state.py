@@ -20,7 +20,7 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
     AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')
     AND coalesce(xact_start, '-infinity') < clock_timestamp() - interval '200 ms'"""
-"""The server does not tell which transactions conflict. Short ones, such as the agents' own, end by
+"""Ends long transactions, because the server does not tell which conflict. Short ones end by
 themselves."""
 
 # A standby's timeline is that of its newest segment: pg_control trails until the next restartpoint.
@@ -102,7 +102,7 @@ class ServerState:
 
     @property
     def replay_is_held(self) -> bool:
-        """By something that `release_replay` ends."""
+        """Whether `release_replay` would let replay continue."""
         return self.paused or self.wait_event in CONFLICTS
 
     @property
