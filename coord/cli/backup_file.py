@@ -119,7 +119,7 @@ def read_backup(file: Path) -> tuple[dict[str, Any], State]:
 
 
 def read_content(file: Path) -> bytes:
-    """Raises StorageError."""
+    # Raises StorageError.
     try:
         with (
             nullcontext(sys.stdin.buffer)

@@ -59,8 +59,8 @@ def _format_state(member: types_pb2.Member, status: Replication | None) -> Cell:
 
 
 def _format_lag(group: types_pb2.Group, status: Replication) -> str:
-    """Only PostgreSQL has timelines, and only the agents of databases report settings. The unit of
-    any other program is unknown."""
+    """The lag in bytes for PostgreSQL, which has timelines, and in transactions for other
+    databases, which report settings."""
     if status.lag is None:
         return "-"
     if status.timeline:
