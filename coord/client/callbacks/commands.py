@@ -23,8 +23,8 @@ def install() -> None:
 
 def _wrap_init(init: Callable[..., None]) -> Callable[..., Any]:
     def replacement(process: Process, /, *args: Any, **keywords: Any) -> None:
-        """Pipes count only for the blocks that start the process: a helper that serves many blocks
-        through its pipes never ends."""
+        """Also watches the pipes, but only for the blocks that start the process: a helper that
+        serves many never ends."""
         init(process, *args, **keywords)
         if scopes := [one for one in current_scopes.get() if one.watches_pipes and one.package]:
             pipes = process.stdin, process.stdout, process.stderr

@@ -45,12 +45,10 @@ class Item:
 
 
 class Scope:
-    """`tracking.py` adds to it while it has a `package`: the application's. For any thread.
-
-    For work, every item counts as running until it ends. on_promote may start things that outlive
-    the term, and on_demote decides which to stop. There, only jobs and cancelled tasks count,
-    and a command that it was awaiting when it was cancelled.
-    """
+    """What a callback or block has started. `tracking.py` adds to it while it has a `package`: the
+    application's. For any thread. For work, every item counts as running until it ends. on_promote
+    may start things that outlive the term, so there only jobs and cancelled tasks count, and a
+    command that it awaited when cancelled."""
 
     watches_commands, watches_pipes = True, False
     """For which waits `commands.py` calls `awaiting`."""
@@ -59,13 +57,13 @@ class Scope:
         self.loop, self.package, self.is_work = loop, package, is_work
         self.cancel_requested = self.stopping = False
         self.overdue = False
-        """Its time to stop is over, so the process is about to end."""
+        """Whether its time to stop is over, so the process will end."""
         self.demotion: Scope | None = None
-        """For a lock's block that must end: the call that stands for it in the lock's member."""
+        """The call that stands for an ending block in its lock's member."""
         self.may_interrupt = True
-        """False for on_demote: after an error it would count as having stopped the work."""
+        """Whether calls may raise. In on_demote, that would count as having stopped the work."""
         self.released = False
-        """For a lock's block: nothing waits for it any more."""
+        """Whether nothing waits for a lock's block any more."""
         self.threads: dict[int, object] = {}
         """The other threads that run code for it now, each with its Thread or its job's Future."""
         self.notices: dict[str, str] = {}

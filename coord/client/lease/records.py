@@ -47,4 +47,4 @@ class Lease(NamedTuple):
     failsafe: bool
     """In failsafe mode, a member has one more lease to reconnect after an outage of any length."""
     is_urgent: bool = False
-    """Its loss costs so much that the member does not wait for a node that seems to be slow."""
+    """Whether its loss costs so much that the member waits for no slow node."""

@@ -86,7 +86,7 @@ class ServingState:
         return tuple(islice(self._unconfirmed.items(), count))
 
     def acked(self, taken: SlotTerms, *, vouched: bool) -> None:
-        """Nodes that have only vouched for a heartbeat lose its terms if they all restart."""
+        """Forgets committed terms. Vouched ones stay, because restarted nodes lose them."""
         for slot, term in taken:
             if self._unconfirmed.get(slot) == term:
                 del self._unconfirmed[slot]

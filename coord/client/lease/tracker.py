@@ -77,7 +77,7 @@ from coord.core.restarts import RestartNotice
 from coord.interfaces import MemberMs, NodeMs
 
 URGENT_HEARTBEATS = 10
-"""Per lease; see `_stops_are_costly`. The nodes treat more than 12 as excess."""
+"""Heartbeats per lease while `_stops_are_costly`. The nodes allow 12."""
 REMEMBERED_HEARTBEATS = 64
 """Unacknowledged heartbeats whose send times are kept. Up to ten are sent per lease, and a hedge
 for each node; one that is older than the lease cannot extend it."""
@@ -116,8 +116,8 @@ class LeaseTracker(LeaseTrackerAliases):
         self._ended: deque[bytes] = deque(maxlen=REMEMBERED_SESSIONS)
 
         self._stops_are_costly = False
-        """As for a database, whose stop cuts all sessions. While such a member holds a term, it
-        renews often, so that most of its lease is left when the network is interrupted."""
+        """Whether a stop cuts all sessions, as in a database. Such a primary renews often, so that
+        most of its lease is left when the network is interrupted."""
 
         # The slots. Each dictionary maps a slot to a term.
         self._offered: dict[int, int] = {}
@@ -353,7 +353,7 @@ class LeaseTracker(LeaseTrackerAliases):
     def acked(
         self, now: MemberMs, session: bytes, sequence: int, *, vouched: bool = False
     ) -> list[Action]:
-        """A majority has stored the heartbeat, or `vouched` for it. Rule 3 applies first: expired
+        """Extends the lease for a stored or `vouched` heartbeat. Rule 3 applies first: expired
         terms stay lost."""
         actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None

@@ -31,7 +31,7 @@ IDLE_S = 60.0
 IDLE_MAX = 8
 """The most unused connections. A program may pass a new function as `token` for each use."""
 CLUSTERS_MAX = 1_000
-"""For this many sets of endpoints, the process remembers which cluster it has met there."""
+"""The most sets of endpoints for which the process remembers the cluster."""
 READ_TIMEOUT_S = 1.0
 FORK_TIMEOUT_S = 2.0
 """How long a fork waits for the unused connections to close."""
@@ -84,7 +84,7 @@ class KeptConnection(SharedConnection):
         return {slot: member.id for member in response.members for slot in member.slots}
 
     async def check_unused(self, grant: Grant) -> int:
-        """See `Holding.check_unused`."""
+        """Implements `Holding.check_unused`."""
         request = discovery_pb2.GetPrimaryRequest(group=grant.group, slot=grant.slot)
         response = await self._read("GetPrimary", request)
         slot, receipt = response.slot, response.header.receipt
@@ -117,7 +117,7 @@ class Connections:
         self._open: list[KeptConnection] = []
         """The one that was used last is at the end."""
         self._clusters: dict[tuple[frozenset[str], str], ClusterBinding] = {}
-        """By endpoints and named cluster. The one that was needed last is at the end."""
+        """The clusters met, by endpoints and name, most recently needed last."""
         self._closing: set[asyncio.Task[None]] = set()
         self._releasing: set[asyncio.Task[None]] = set()
 
@@ -151,7 +151,7 @@ class Connections:
                 self._keep(connection)
 
     def forget_clusters(self, endpoints: Collection[str] | None = None) -> None:
-        """For tests, whose clusters reuse ports. By default it forgets all. For any thread."""
+        """Forgets these clusters or all, for tests that reuse ports. For any thread."""
         for key, remembered in self._clusters.copy().items():
             if endpoints is None or not key[0].isdisjoint(endpoints):
                 self._clusters.pop(key, None)

@@ -31,7 +31,7 @@ RETRY_S = 0.5
 GRANT_MS = 1_000
 """How long a member that does not wait is given for its grant. Older nodes do not refuse it."""
 RETAKING = "retaking: "
-"""See `Roles.previous_term`."""
+"""Marks a retaking session."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -55,7 +55,7 @@ class Holding:
         self._min_hold_ends_ms = self._clock.member_ms() + self.min_hold_ms
         self._first_term = self.grant.term
         self._unused_term = 0
-        """No term up to this one has given the slot to another holder since the block began."""
+        """The term up to which nobody else has held the slot since the block began."""
         self._others: list[Member] = []
         """All but `member` that have to be closed: at most one for each slot up to the block's."""
         self._retaking: asyncio.Task[None] | None = None

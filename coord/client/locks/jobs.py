@@ -31,7 +31,7 @@ class AwaitedJobs(Scope):
         self._waits = Waits()
         self._abandoned: set[object] = set()
         self.has_pipes = False
-        """A recorded command has pipes to the event loop, and may never end without that."""
+        """Whether a recorded command has pipes to the event loop, and needs that to end."""
 
     def add(self, item: Item) -> None:
         if isinstance(item.started, Process):

@@ -93,7 +93,6 @@ class LockUse:
         self.why_lost = ""
         """Why another holder may have begun before the block ended."""
         self.scope: Scope | None = None
-        """Set when the block begins."""
         self._enclosing = current_scopes.get()
         self._confirmed: Future[None] = Future()
         """As `finished`, but never early for the caller's sake."""
@@ -134,7 +133,7 @@ class LockUse:
             self._loop.call_soon_threadsafe(self._end, context=contextvars.Context())
 
     def hurry(self) -> None:
-        """After `end`: the caller is cancelled, so `finished` follows within GRACE_MS."""
+        """Makes `finished` follow within GRACE_MS, for a cancelled caller. Call after `end`."""
         if not self.inherited:
             later = partial(self._loop.call_later, GRACE_MS / 1000, self._dismiss_caller)
             self._loop.call_soon_threadsafe(later, context=contextvars.Context())
@@ -252,7 +251,7 @@ class LockUse:
         self._end()
 
     def _dismiss_caller(self, error: Exception | None = None) -> None:
-        """The member goes on leaving in the background."""
+        """Answers the caller, while the member goes on leaving."""
         if self._task is not None and not self.finished.done():
             if self not in _outlasting:
                 _unconfirmed.add(self)
@@ -524,7 +523,7 @@ class LockUse:
         return all(item.started in blocked for item in running)
 
     def _awaits_commands_at_exit(self) -> bool:
-        """As Python waits for a job in a thread."""
+        """Whether the exit waits for commands, as for threads."""
         scope = self.scope
         return isinstance(scope, AwaitedJobs) and not scope.has_pipes and bool(self.processes())
 

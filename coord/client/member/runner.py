@@ -171,7 +171,7 @@ class SessionRunner:
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
         self.leaving = False
         self.has_stopped = False
-        """It is leaving, and all its work has ended."""
+        """Whether it is leaving, and all work has ended."""
         self.closed = False
         self._backoff = PromotionBackoff()
         self._backoff_timer: asyncio.TimerHandle | None = None

@@ -88,8 +88,8 @@ class ClusterBinding:
         self.problem = ""
         """What the last survey found wrong, with the remedy."""
         self.is_replaced = False
-        """The last survey found no node of the own cluster, and one that cannot be followed at most
-        of the configured endpoints."""
+        """Whether the last survey found none of its own nodes, and another cluster that cannot be
+        followed at most endpoints."""
         self.on_change: Callable[[], object] = lambda: None
         self._configured = frozenset(configured)
         self._unusable_until_ms: MemberMs | None = None
