@@ -174,7 +174,7 @@ def _replaced_authorities(folder: Path) -> list[x509.Certificate]:
 def _new_authority(
     name: str, days: int
 ) -> tuple[list[x509.Certificate], ec.EllipticCurvePrivateKey]:
-    """The root comes first, because some programs read only one certificate of a file."""
+    """A new CA and key. The root comes first: some programs read only one certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     root, public = _subject(name), key.public_key()
 
