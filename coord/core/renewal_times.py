@@ -46,7 +46,7 @@ class RenewalTimes:
         """Sessions whose `latest` is from vouching. The log's renewals are older for a while."""
 
     def vouched(self, state: State, handles: Iterable[Handle], at_ms: WallMs) -> None:
-        """A gap in the log is no outage if this node has vouched for heartbeats in it."""
+        """Records vouched heartbeats, so that a gap in the log is no outage."""
         known = tuple(handle for handle in handles if handle in state.sessions)
         self._vouched.difference_update(known)
         self._renewed(state, Renew(handles=known, at_ms=at_ms))

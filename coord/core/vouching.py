@@ -52,11 +52,11 @@ class Request(NamedTuple):
 
     handle: Handle
     renewed_index: LogIndex
-    """Of the session's last renewal that the asking node has applied. 0: there is none."""
+    """The index of the last renewal that the asking node has applied, or 0."""
     wait_ms: int
     """For how much longer the session must not expire."""
     roles_index: LogIndex = LogIndex(0)
-    """Not 0: the acknowledgement comes with the session's roles at this index."""
+    """The index of the roles sent with the acknowledgement, or 0."""
 
 
 class UnappliedLog(NamedTuple):
@@ -85,8 +85,8 @@ def scan_log(commands: Iterable[Command]) -> UnappliedLog:
 
 
 def request_for(state: State, handle: Handle, waited_ms: int) -> Request | None:
-    """For a heartbeat that reached this node `waited_ms` ago. Its lease counts from then, so that
-    vouching delays no failover. None: it cannot be vouched for."""
+    """The request for a heartbeat that arrived `waited_ms` ago, or None if it cannot be vouched
+    for. Its lease counts from arrival, delaying no failover."""
     session = state.sessions.get(handle)
     if session is None or not _may_renew(state, session):
         return None
@@ -100,7 +100,7 @@ def _may_renew(state: State, session: Session) -> bool:
 
 
 def _last_renewal(state: State, session: Session) -> LogIndex:
-    """An Open does not count: until its first renewal, a session can be claimed or withdrawn."""
+    """The last renewal's index, or 0: until then, a session can be claimed or withdrawn."""
     index = state.renewed[session.handle][0]
     return index if index > session.opened_index else LogIndex(0)
 
@@ -110,26 +110,26 @@ class Voter:
 
     def __init__(self) -> None:
         self.voters = Voters(frozenset(), "")
-        """Of the newest configuration in this node's log."""
+        """The voters of the newest configuration in the log."""
         self._changed_ms = 0
         """When this node started, or `voters` changed. That counts as vouching for all sessions."""
         self._vouched_until_ms: dict[Handle, int] = {}
-        """It consents to no expiry of the session before this time, which only grows."""
+        """Until when it consents to no expiry of each session. It only grows."""
         self._consented: dict[Handle, LogIndex] = {}
         """The highest renewal of each live session to whose expiry it has consented."""
         self.unknown_up_to: LogIndex | None = None
-        """An expiry of any renewal up to this index may be on its way, because an earlier process
-        consented to it, or because it needed no consent. None: that holds for every index."""
+        """The index up to which any renewal's expiry may be on its way, because an earlier process
+        consented to it, or it needed no consent. None: every index."""
         self._released: dict[Handle, LogIndex] = {}
         """The last applied entry in which each live session released a slot."""
         self.snapshot_index = LogIndex(0)
-        """Up to this index, any session may have released one."""
+        """The index up to which any session may have released one."""
         self._applied = LogIndex(0)
         self.applied_ms: float = -inf
         """When this node last applied an entry."""
 
     def follow(self, state: State, voters: Voters, now_ms: int) -> None:
-        """Call it at the start, and whenever the log or the state has changed."""
+        """Notes changes of the log or state. Call it at the start too."""
         if voters.id != self.voters.id:
             self.voters, self._changed_ms = voters, now_ms
         if state.applied != self._applied:
@@ -140,7 +140,7 @@ class Voter:
             self._released.update((release.handle, index) for release in command.releases)
 
     def begin(self, state: State, last_index: LogIndex, *, abstaining: bool) -> None:
-        """Call it with `follow` until `unknown_up_to` is set. The log of a node that abstains may
+        """Sets `unknown_up_to`; call it with `follow` until then. The log of an abstaining node may
         lack renewals that it had applied."""
         if state.feature_level >= VOUCHING_LEVEL and not abstaining:
             self.unknown_up_to = last_index
@@ -167,19 +167,19 @@ class Voter:
         return max(request.renewed_index, _last_renewal(state, session))
 
     def _may_be_expiring(self, handle: Handle, renewed_index: LogIndex) -> bool:
-        """A committed renewal cancels the expiry of every earlier one."""
+        """Whether this renewal may be expiring. Only a later one cancels that."""
         if self.unknown_up_to is None:
             return True
         return renewed_index <= max(self.unknown_up_to, self._consented.get(handle, 0))
 
     def _may_have_released(self, log: UnappliedLog, handle: Handle, after: LogIndex) -> bool:
-        """A release is the only way in which a live session loses a slot."""
+        """Whether the live session may have released a slot after that index."""
         return handle in log.releases or after < max(
             self._released.get(handle, 0), self.snapshot_index
         )
 
     def _outlasts_restore(self, state: State, log: UnappliedLog, until_ms: int) -> bool:
-        """A restored cluster waits `lease_max` for the leases of one that no longer commits."""
+        """Whether it could outlast a restored cluster's wait: `lease_max` from the last entry."""
         return until_ms > self.applied_ms + min(state.settings.lease_max_ms, log.lease_max_ms)
 
     def consent(self, state: State, expiry: Expiry, now_ms: int) -> bool:
@@ -234,8 +234,8 @@ class Consents:
         self._voter = voter
         self._voters = voter.voters
         self._nodes: dict[Expiry, set[NodeName]] = {}
-        """Has only expiries to which this node itself consented at the last `update`, and only
-        answers that were given under `_voters`."""
+        """The consenting nodes under `_voters`, for each expiry to which this node itself consented
+        at the last `update`."""
 
     def update(
         self, state: State, due: Sequence[Expiry], now_ms: int

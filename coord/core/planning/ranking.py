@@ -95,7 +95,7 @@ class Candidate:
     obstacle: str = ""
     unusable: str = ""
     avoidable: bool = False
-    """See `Succession` for these three. Set only in a group with a database."""
+    """These three are as in `Succession`, and set only for a database."""
     as_promotable: bool = False
     """Judge it as if its primary had made it promotable. Never set for a grant."""
 

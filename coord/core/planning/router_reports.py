@@ -29,7 +29,7 @@ class RouterReport:
     warnings: tuple[StatusWarning, ...] = ()
     reached: tuple[str, ...] = ()
     unreachable: tuple[str, ...] = ()
-    """Both are members; see the API's `Reachability`."""
+    """Members, as in the API's `Reachability`."""
     holding_since: tuple[Term, MonoMs] | None = None
     """Its first report in this term that it holds callers although a member would serve them."""
     offered: frozenset[Handle] = frozenset()
@@ -63,7 +63,6 @@ class RouterReports:
         self.complete_at_ms = MonoMs(0)
         """Until then, a member may be stopping after a withdrawal under the previous leader."""
         self.timeout_factor: float = 1
-        """That of each router's report."""
         self._routers: dict[GroupName, dict[str, RouterReport]] = {}
         self._withdrawals: dict[Handle, Withdrawal] = {}
 
@@ -79,7 +78,7 @@ class RouterReports:
         return reports
 
     def known(self, group: Group) -> dict[str, RouterReport]:
-        """Like `of`, but adds no entry."""
+        """The group's reports, without adding entries."""
         reports = self._routers.get(group.name, {})
         return {one.id: reports[one.id] for one in group.routers if one.id in reports}
 

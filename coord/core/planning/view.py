@@ -23,7 +23,7 @@ class Succession(NamedTuple):
     unusable: str = ""
     """Why applications could not work on this standby. It then has an obstacle too."""
     avoidable: bool = False
-    """It is unusable, and a successor with less progress would lose no acknowledged commit."""
+    """Whether it is unusable, and a successor with less progress loses no acknowledged commit."""
 
 
 _NO_DATABASE = Succession()
