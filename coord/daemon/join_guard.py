@@ -49,9 +49,9 @@ class JoinGuard:
         self._disk = disk
         self._origin = read_origin(disk)
         self._incarnations: dict[str, str] = {}
-        """Only those that are on disk."""
+        """The peers' incarnations on disk."""
         self.thread: Worker | None = None
-        """Set it once the node is admitted. Until then its loop keeps no lease, and may write."""
+        """The thread for writes, once the node is admitted. Until then its loop may write."""
         self._storing: asyncio.Future[str | None] | None = None
         self._connected: set[NodeName] = set()
         self.joins = joins

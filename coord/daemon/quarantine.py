@@ -36,7 +36,7 @@ class Markers:
     close_ports: Callable[[], Awaitable[None]]
 
     async def store(self, reason: str, marker: str = MARKER) -> bool:
-        """As `quarantine`. The node does not go on answering while it waits for a slow disk."""
+        """Runs `quarantine`, and closes the ports if it waits for a slow disk."""
         stored = self.thread.call(lambda: quarantine(self.disk, reason, marker))
         await asyncio.sleep(LAST_REPORT_S)
         if not stored.done():
