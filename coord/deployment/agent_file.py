@@ -20,8 +20,7 @@ EXTENDS: Final = f'extends = "{SHARED}"'
 
 
 class AgentFile:
-    """Raises ConfigError."""
-
+    # Its methods raise ConfigError.
     def __init__(self, service_folder: Path, host: str) -> None:
         self.own = service_folder / HOSTS / host / AGENT_FILE
         self.shared: Path | None = None
@@ -35,7 +34,7 @@ class AgentFile:
             self.text = f"# `coordctl deploy` replaces this file.\n{tomlkit.dumps(self.values)}"
 
     def load(self) -> AgentConfig:
-        """An error names the file and line in the directory."""
+        """Validates it. An error names the file and line."""
         try:
             return load(self.own, for_other_host=True, text=self.text)
         except ConfigError as error:
@@ -56,7 +55,7 @@ def _read(path: Path) -> dict[str, Any]:
 
 
 def _merge(shared: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
-    """The host's keys win. Its `options` come last, which is how they win in a server."""
+    """Merges two tables. The host's keys win, and its `options` come last."""
     merged = dict(own)
     for key, value in shared.items():
         if isinstance(value, dict) and isinstance(own.get(key), dict):
@@ -69,7 +68,7 @@ def _merge(shared: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
 
 
 def _line(path: Path, key: str) -> int:
-    """0 if the file gives the key no value."""
+    """The line that sets the key, or 0."""
     parts = tuple(key.split("."))
     value: Any = _read(path)
     for part in parts:

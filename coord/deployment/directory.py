@@ -110,9 +110,9 @@ def _node_unit(directory: Path, config: Config, node: NodeConfig, guard: keys.Ke
 
 
 def _deny_ports(unit: Unit, ports: list[int]) -> Unit:
-    """For clients that take a database's certificate for a node's (see `coord.tls.nodes_ca`).
-    systemd needs libbpf for these rules, and version 257 loses them at a daemon-reload. They name
-    no protocol, because `tcp` leaves out MPTCP."""
+    """Forbids binding the node's ports, for clients that take a database's certificate for a node's
+    (see `coord.tls.nodes_ca`). systemd needs libbpf for this, and version 257 loses the rules at a
+    daemon-reload. `tcp` would omit MPTCP."""
     rules = (f"SocketBindDeny={port}" for port in ports)
     unit = _add_drop_in(unit, "coord-node-ports", "The ports of this host's node.", *rules)
     return replace(unit, packages=(*unit.packages, "libbpf1")) if ports and unit.data else unit

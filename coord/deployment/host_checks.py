@@ -14,7 +14,7 @@ FREE_MIB = 500
 CLOCK_OFFSET_MAX_S = 1800
 """A new certificate is valid from an hour ago."""
 PYTHON_MIN = "3.11"
-"""As `requires-python` in pyproject.toml."""
+"""Repeats pyproject.toml's `requires-python`."""
 TESTED_DEBIANS = ("13", "12")
 
 
@@ -42,7 +42,7 @@ def untested_system(survey: Survey) -> Iterator[str]:
 
 
 def _check_python(survey: Survey) -> Iterator[str]:
-    """The version is unknown if Python is missing and apt has no lists yet."""
+    """Yields a problem if Python is too old, or missing and unknown."""
     if python := survey.get("host", "python"):
         if _release(python) < _release(PYTHON_MIN):
             yield (
@@ -70,7 +70,7 @@ def check_installation(survey: Survey, package: Package) -> Iterator[str]:
 
 
 def restarts_after_upgrade(unit: Unit, survey: Survey) -> Iterator[str]:
-    """For a running unit. Before 0.4, PostgreSQL did not run from a copy of its files."""
+    """Advises restarting a PostgreSQL started before 0.4, without a copy of its files."""
     installed = _installed_version(survey)
     is_postgres = (unit.kind, unit.database) == ("agent", "postgres")
     if is_postgres and installed and _release(installed) < [0, 4]:

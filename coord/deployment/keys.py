@@ -97,7 +97,7 @@ def is_compiled(content: bytes) -> bool:
 
 
 def _has_key_header(content: bytes) -> bool:
-    """The pattern alone would take seconds for a large file."""
+    # The pattern alone would take seconds for a large file.
     return b"PRIVATE KEY-----" in content and bool(PRIVATE_KEY.search(content))
 
 

@@ -51,11 +51,11 @@ class Unit:
     version: str = ""
     """The major version of an agent's database, or UNPINNED."""
     idle_standbys: bool = False
-    """The program works only on the primary, so only a switchover shows whether it can."""
+    """Whether only the primary works, so that only a switchover tests a standby."""
     sdk: bool = False
-    """The program is the member. Its agent only keeps it running."""
+    """Whether the program is the member, and its agent only runs it."""
     imports_coord: bool = False
-    """The program may load modules from the host's installation of coord at any time."""
+    """Whether the program may load modules from the host's coord at any time."""
     options: tuple[str, ...] = field(default=(), repr=False)
     """A router's command line."""
     options_at: str = ""

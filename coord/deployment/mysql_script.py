@@ -20,7 +20,7 @@ _REST: Final = {
     b"`": rb"[^`]*+`",
     b"/*": rb".*?\*/",
 }
-"""Of a string, a name or a comment, by what opens it."""
+"""Matches the rest of a string, name or comment, by opener."""
 
 
 def client_options(script: IO[bytes]) -> list[str]:
@@ -36,7 +36,7 @@ def client_options(script: IO[bytes]) -> list[str]:
 
 @lru_cache(16)
 def _tokens(delimiter: bytes) -> re.Pattern[bytes]:
-    """For speed, `text` includes whole strings. Python 3.11.2 gets possessive groups wrong."""
+    """The token pattern; `text` has strings for speed. Python 3.11.2 breaks possessive groups."""
     strings = b"|".join(quote + rest for quote, rest in _REST.items() if quote != b"/*")
     return re.compile(
         rb"(?P<end>%s)|\s+|(?:#|--(?!\S)).*|(?P<command>\\[GgcdquWw.!])"
@@ -46,7 +46,7 @@ def _tokens(delimiter: bytes) -> re.Pattern[bytes]:
 
 
 def _scan(script: IO[bytes]) -> Iterator[str]:
-    """Like the client, it takes a word for a command only on a line that begins a statement."""
+    """Yields the script's features. As in the client, a command must begin a statement's line."""
     delimiter, opened, in_statement, after_comment = b";", b"", False, False
     for line in script:
         yield from ["zero"] * (b"\0" in line) + ["return"] * line.endswith(b"\r\n")

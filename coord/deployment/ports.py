@@ -13,7 +13,7 @@ OPEN, REFUSED = "open", "refused"
 
 
 def blocked_ports(connections: dict[Host, Connection], config: Config) -> list[str]:
-    """A refusal counts only if the port's own host can connect, since otherwise nothing listens."""
+    """Describes the blocked ports. A refusal counts only if the port's own host can connect."""
     hosts = list(connections)
 
     def try_from(source: Host) -> dict[str, str]:

@@ -40,7 +40,7 @@ class NewService:
     name: str
     command: tuple[str, ...] = ()
     sdk: bool = False
-    """The program joins the group itself."""
+    """Whether the program joins the group itself."""
     database: str = ""
     port: int = 0
     """0: the database's usual one, or none."""
@@ -162,7 +162,6 @@ def _database_table(service: NewService) -> list[str]:
 
 
 def shared_agent_file(service: NewService, addresses: dict[str, str]) -> str:
-    """For a database."""
     paths = service.paths
     lines = [
         "# The settings of all hosts. A key in hosts/HOST/agent.toml overrides the one here.",

@@ -42,12 +42,12 @@ class Spool:
         self._directories = directories
         self._files_max = files_max
         self._parts: SimpleQueue[tuple[IO[bytes], str] | None] = SimpleQueue()
-        """Each with its directory, or with "" if it is in memory. None is the end."""
+        """The parts, each with its directory, or "" in memory. None is the end."""
         self._used: list[str] = []
         """The directory of each part that is not sent completely."""
         self._sent = Event()
         self._had_no_room = False
-        """The dump has waited since the last call of `why_give_up`."""
+        """Whether the dump has waited since the last `why_give_up`."""
 
     def receive(self, source: IO[bytes]) -> None:
         while content := source.read(PART_BYTES):
@@ -91,7 +91,7 @@ class Spool:
 
 
 def _prints(command: Sequence[str]) -> bool:
-    """Also True if it fails: waiting sessions may have used up the server's connections."""
+    """Whether the command prints in time, or fails: waiting sessions may hold all connections."""
     try:
         return bool(subprocess.check_output(command, stdin=subprocess.DEVNULL, timeout=COMMAND_S))
     except subprocess.CalledProcessError:
@@ -101,7 +101,7 @@ def _prints(command: Sequence[str]) -> bool:
 
 
 def _run(directories: Sequence[str], command: Sequence[str]) -> str:
-    """Returns the failure, after which threads may still be blocked."""
+    """Spools the dump. After a failure, threads may be blocked."""
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     spool, pool = Spool(directories, descriptors - OTHER_DESCRIPTORS), ThreadPoolExecutor(2)

@@ -40,7 +40,7 @@ _BECOME_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo -S -p "coord-deploy: password"
 COMMAND = shlex.join(["sh", "-c", _BECOME_ROOT, "sh", "sh", "-c", _LOAD])
 """The only text that the host's login shell parses."""
 _IGNORE_CTRL_C = ("sh", "-c", 'trap "" INT; exec "$@"', "sh")
-"""ssh has to bring the host's confirmation. In a session of its own, it could not prompt."""
+"""Keeps ssh alive for the host's confirmation. In its own session, it could not prompt."""
 OPTIONS = (
     "ConnectTimeout=20",
     "ServerAliveInterval=15",
@@ -81,7 +81,7 @@ class Connection:
         be known."""
         self.host = host
         self.is_open = True
-        """False once it is interrupted, lost or closed. No operation begins after that."""
+        """Whether operations may begin: not once it is interrupted, lost or closed."""
         self._is_locked = False
         self._is_streaming = False
         self._outcome = ""
@@ -190,8 +190,8 @@ class Connection:
         return messages
 
     def interrupt(self) -> str:
-        """For a signal handler or any thread. Returns what is known of the present operation,
-        except for a running stream, which adds that as a note to its KeyboardInterrupt."""
+        """Ends the connection, from a signal handler or any thread. Returns what is known of the
+        present operation; a running stream adds that to its KeyboardInterrupt instead."""
         outcome, self.is_open = self._outcome, False
         _shut_down(self._input)
         if self._is_streaming:
@@ -203,7 +203,7 @@ class Connection:
         return outcome and f"{self.host.name}: {outcome}."
 
     def _stop_stream(self, what: str) -> str:
-        """Returns what the host has confirmed."""
+        """Stops it; returns the host's confirmation."""
         end = b""
         with suppress(KeyboardInterrupt, OSError):
             self.interrupt()
@@ -217,7 +217,7 @@ class Connection:
 
     @contextmanager
     def _operation(self) -> Iterator[None]:
-        """After an exception, the two ends no longer agree on where a message begins."""
+        """Disconnects at an exception, after which the ends disagree on message boundaries."""
         try:
             yield
         except BaseException:
@@ -304,7 +304,7 @@ class Connection:
                 end.close()
 
     def _write(self, *parts: bytes) -> bool:
-        """After False, the next read finds out why."""
+        """Sends, or returns False; the next read tells why."""
         try:
             for part in parts:
                 self._input.sendall(part)

@@ -9,12 +9,12 @@ from coord.deployment.restore.sources import Source
 
 @dataclass(slots=True)
 class Findings:
-    """Hosts are given by their names."""
+    """What the restore has found, by hostname."""
 
     hosts: set[str]
-    """Those of the directory. All of them have answered."""
+    """The directory's hosts, which have all answered."""
     old_nodes: set[str] = field(default_factory=set)
-    """According to the directory and the survivors' files."""
+    """The nodes in the directory and the survivors' files."""
     survivors: set[str] = field(default_factory=set)
     """The hosts with the old cluster's files, and the lost ones that answer at an old address."""
     blank: set[str] = field(default_factory=set)
@@ -27,7 +27,7 @@ class Findings:
         return given or max(self.sources, key=lambda one: one.rank, default=None)
 
     def check_lost(self, lost: Collection[str], given: Source | None) -> Iterator[str]:
-        """Every old node must either be stopped by the restore, or be named by the operator."""
+        """Objects unless the restore stops each old node, or the operator names it."""
         newest = self.choose(None) or given
         listed = {node.name for node in newest.state.roster.nodes} if newest else set()
         for name in sorted(self.survivors.intersection(lost)):

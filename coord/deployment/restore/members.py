@@ -16,19 +16,19 @@ _PROMOTIONS = 'journalctl "--unit=$1" --output=cat | grep -a "promoted: " | tail
 class MemberFacts(NamedTuple):
     member: str
     last_term: int
-    """The highest in which it is known to have been primary, or 0."""
+    """The highest known term in which it was primary, or 0."""
     promotable: bool
-    """According to the newest state of the old cluster."""
+    """Whether the old cluster's newest state lists it."""
     timeline: int
     position: int | None
-    """None: it has no data, or reports none."""
+    """Its data's position; None if it reports none."""
     state: str
 
 
 def describe_members(
     site: Site, group: types_pb2.Group, old: State, lost: Collection[str]
 ) -> Iterator[MemberFacts]:
-    """An agent's log also has the promotions that came after `old`."""
+    """Each member's facts, from `old` and the agents' logs."""
     name = GroupName(group.name)
     terms: list[tuple[str, int]] = [
         (move.new, move.term) for one in old.history.get(name, ()) for move in one.moves

@@ -16,12 +16,12 @@ from coord.system.files import write_atomically
 FOLDER: Final = "restores"
 FILE: Final = f"{FOLDER}/last.json"
 CHOSEN: Final = "chosen.backup"
-"""The other backups in a restore's folder are the survivors' old data."""
+"""The chosen backup's name. The others are the survivors' old data."""
 
 
 @dataclass(slots=True)
 class Record:
-    """It applies only while cluster.toml has `id`. No host's data changes before that."""
+    """One restore, valid while cluster.toml has `id`. No host's data changes earlier."""
 
     old_id: str = ""
     id: str = ""
@@ -33,7 +33,7 @@ class Record:
     """The hosts that the operator has confirmed as lost, each with any new address."""
 
     def save(self, directory: Path, backups: dict[str, bytes] | None = None) -> None:
-        """Raises ConfigError."""
+        # Raises ConfigError.
         folder = directory / FOLDER / self.id
         try:
             folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -45,7 +45,7 @@ class Record:
             raise ConfigError(f"cannot write to {folder}: {error.strerror}") from None
 
     def backups(self, directory: Path) -> dict[str, bytes]:
-        """By file name. Raises ConfigError."""
+        """Contents by name. Raises ConfigError."""
         folder = directory / FOLDER / self.id
         try:
             return {
@@ -56,7 +56,7 @@ class Record:
 
 
 def first_id(cluster_id: str) -> str:
-    """Without what `restored_id` has added, and short enough for that."""
+    """The id without `restored_id`'s suffix, and short enough for one."""
     return re.sub(r"-r\d{7}$", "", cluster_id)[:100]
 
 
@@ -65,8 +65,8 @@ def restored_id(cluster_id: str, epoch: int) -> str:
 
 
 def rename_cluster(directory: Path, new_id: str, ancestors: Iterable[str]) -> None:
-    """An agent's file may go on naming an ancestor, but not a restored cluster of which the
-    backup knows nothing. Raises ConfigError."""
+    """Writes the new id to cluster.toml, and to agents' files that name a restored cluster other
+    than an ancestor. Raises ConfigError."""
     kept = {name.partition("/")[0] for name in ancestors}
     restored = re.compile(rf"({re.escape(first_id(new_id))}-r\d{{7}})(/\w+)?")
     with all_or_nothing() as edits:
@@ -79,7 +79,7 @@ def rename_cluster(directory: Path, new_id: str, ancestors: Iterable[str]) -> No
 
 
 def forget_ancestors(directory: Path, cluster_id: str) -> None:
-    """A cluster that starts without data has none, so its members must name its own id."""
+    """Makes members name the cluster's own id, for a start without data."""
     with all_or_nothing() as edits:
         for path in directory.glob(f"services/*/{HOSTS}/*/{AGENT_FILE}"):
             with edits.document(path) as file:
@@ -89,7 +89,7 @@ def forget_ancestors(directory: Path, cluster_id: str) -> None:
 
 
 def last_restore(directory: Path) -> Record:
-    """Raises ConfigError."""
+    # Raises ConfigError.
     try:
         return Record(**json.loads((directory / FILE).read_bytes()))
     except FileNotFoundError:
@@ -101,14 +101,14 @@ def last_restore(directory: Path) -> Record:
 
 
 def end_restore(directory: Path) -> None:
-    """After a deployment to all hosts, which has started what the restore had left."""
+    """Marks the restore as done, after a deployment to all hosts."""
     if (record := last_restore(directory)).stage == "written":
         record.stage = "done"
         record.save(directory)
 
 
 def refuse_during_restore(directory: Path, cluster_id: str) -> None:
-    """A deployment would start the new nodes without their data."""
+    """Refuses a deployment that would start new nodes without data."""
     record = last_restore(directory)
     if (record.id, record.stage) == (cluster_id, "chosen"):
         raise ConfigError(

@@ -15,13 +15,13 @@ from coord.wire.backups import decode_backup
 
 COORDCTL: Final = "/opt/coord/bin/coordctl"
 _SAVE: Final = f'if {COORDCTL} "$@" saved.backup >/dev/null; then cat saved.backup; fi'
-"""It succeeds without output if there is no state, so that only a broken connection raises."""
+"""Prints a backup, or nothing without a state, so only a broken connection raises."""
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
     name: str
-    """Of a node, or of a file."""
+    """The node's or file's name."""
     content: bytes = field(repr=False)
     """A backup file."""
     state: State = field(repr=False)
@@ -29,7 +29,6 @@ class Source:
 
     @classmethod
     def of(cls, name: str, content: bytes) -> Self:
-        """Raises StorageError."""
         header, state = decode_backup(name, content)
         return cls(name, content, state, header.get("last_raft_term", 0))
 
@@ -39,12 +38,12 @@ class Source:
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """Higher is more advanced. Raft terms begin again after a restore."""
+        """A key for the most advanced. Raft terms restart after a restore."""
         return self.identity.epoch, self.raft_term, self.state.applied
 
     @property
     def has_run(self) -> bool:
-        """False for restored data whose node has never had a leader."""
+        """Whether its node has had a leader since any restore."""
         return self.raft_term > FIRST_TERM or not self.identity.epoch
 
     def is_related_to(self, other: "Source") -> bool:
@@ -67,7 +66,7 @@ def from_disk(connection: Connection, directory: str) -> Source | str:
 
 
 def from_node(connection: Connection, node: NodeConfig, *options: str) -> Source | str:
-    """Asks on the node's own host, because the workstation may not be let in."""
+    """A running node's state, asked on its host: the workstation may be refused."""
     target = ("--config", CLUSTER_FILE, "-e", node.api)
     return _save(connection, *target, "backup", "save", *options)
 

@@ -28,7 +28,7 @@ from coord.system import SystemRandomSource
 
 BACKUP_RETRIES = 3
 ELECTION_S = 10.0
-"""A lost host may also have had the nodes' leader."""
+"""Time to elect a leader, which may be lost too."""
 REPLAY_S = 3.0
 """Until the standbys have reported that they still follow."""
 
@@ -65,7 +65,7 @@ def back_up(site: Site, service: str, name: str, file: Path) -> Database:
 
 
 def _keeps_primary(site: Site, service: str) -> bool:
-    """After the connection to the primary has ended: whether its host outlasts its lease."""
+    """Whether the primary's host outlasts its lease, after the connection to it ended."""
 
     def problems() -> Iterator[str]:
         with suppress(Unavailable):
@@ -150,7 +150,7 @@ def change_agents_password(site: Site, service: str) -> None:
 
 
 def change_application_password(site: Site, service: str) -> None:
-    """Until the server has it, the new password is in a file that is not deployed."""
+    """Changes the password. Until the server has it, its file is not deployed."""
     _agents(site, service)
     folder = site.directory / ServicePaths(service).source
     old, pending = read_text(folder / APP_PASSWORD).strip(), folder / f".new-{APP_PASSWORD}"
@@ -202,7 +202,7 @@ def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
 
 
 def _pending_password(site: Site, service: str, file: Path) -> str:
-    """A new one, or that of an interrupted run."""
+    """A new password, or an interrupted run's."""
     if not file.exists():
         with all_or_nothing() as edits:
             _ignore_secrets(edits, site, service)

@@ -27,7 +27,7 @@ def _write(path: Path, text: str) -> None:
 
 
 def remember(directory: Path, service: str, gate: HealthGate) -> None:
-    """Before the members stop. What an interrupted removal has written stays."""
+    """Records the primary before the members stop, or keeps an earlier record."""
     path, slots = _path(directory, service), gate.group(service).slots
     text = "".join(f"{slot.owner} {slot.term}\n" for slot in slots if is_served(slot))
     if text or not path.exists():
@@ -39,7 +39,7 @@ def forget(directory: Path, service: str) -> None:
 
 
 def needs_group(directory: Path, service: str, gate: HealthGate) -> bool:
-    """After the members have stopped: whether only the lineage tells which copy is the newest."""
+    """Whether only the lineage tells which of the stopped members' copies is the newest."""
     if not gate.look():
         raise Unavailable(gate.why_unknown)
     path, terms = _path(directory, service), [slot.term for slot in gate.group(service).slots]
@@ -60,7 +60,7 @@ def first_members(directory: Path) -> dict[str, str]:
 def check_data(
     deployment: Deployment, surveys: Mapping[Host, Survey], gate: HealthGate
 ) -> Iterator[str]:
-    """Without data, the first member would create an empty database, and serve it."""
+    """Objects to a first member without data, which would serve an empty database."""
     for service, first in first_members(deployment.directory).items():
         is_empty = {
             unit.member: host in surveys and not surveys[host].get("exists", data_marker(unit))

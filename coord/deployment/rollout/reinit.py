@@ -30,11 +30,11 @@ LIST: Final = (
     'find "$1/" -ignore_readdir_race -mindepth 1 -maxdepth 1 -printf "%f/%i/"; fi'
 )
 REPORT_S: Final = 2.0
-"""Until the nodes no longer have a report about the old data."""
+"""How long the nodes may still report the old data."""
 
 
 def reinit_member(site: Site, group: str, member: str, *, yes: bool) -> None:
-    """Returns once the new copy replicates. Raises CoordError."""
+    """Has the standby cloned, until it replicates. Raises CoordError."""
     host, unit = _find(site, group, member)
     with closing(site.gate()) as gate:
         _Reinit(site, gate, host, unit).run(yes=yes)

@@ -37,7 +37,7 @@ class Site:
         self._cleanup.close()
 
     def interrupt(self) -> list[str]:
-        """No thread begins another operation. Returns what is known of the present ones."""
+        """Prevents further operations, and returns what is known of the present ones."""
         return [*filter(None, [one.interrupt() for one in [*self._connections.values()]])]
 
     def gate(self, timeout_factor: float = 1) -> HealthGate:

@@ -26,7 +26,7 @@ TLS_RELOAD_S = 11.0
 """Until agents and routers have noticed a new certificate file."""
 SUCCESSOR_S = 30.0
 EXITS_MAX = 3
-"""A program with an SDK that has ended this often in a row is broken."""
+"""The consecutive exits after which an SDK program counts as broken."""
 PEM = b"-----BEGIN "
 
 
@@ -54,7 +54,7 @@ class Rollout:
         self._tasks = [Task(host, step) for host in hosts for step in host.plan.steps]
 
     def run(self, first_members: dict[str, str] | None = None) -> None:
-        """Raises CoordError at the first failure. See last_primary.py for `first_members`."""
+        """Applies all steps, or raises CoordError. See last_primary.py for `first_members`."""
         # Where nothing runs yet, an installation can interrupt nothing.
         idle = [host for host in self._hosts if not any(step.running for step in host.plan.steps)]
         with ThreadPoolExecutor() as pool:
@@ -91,7 +91,7 @@ class Rollout:
         self._exempt_broken_programs()
 
     def _exempt_broken_programs(self) -> None:
-        """They are live now and then, but must not hold up their own repair."""
+        """Stops waiting for broken programs, which would hold up their own repair."""
         for host, step in self._needed("agent"):
             if step.running and host.program_exits(step.unit) >= EXITS_MAX:
                 self._gate.members.difference_update(step.members)
@@ -429,8 +429,8 @@ class Rollout:
         self._await([task], hold_s=CHECKS_S)
 
     def _restart_sdk_program(self, task: Task, untried: list[Task]) -> None:
-        """The cluster plans restarts only for agents' members. In a group with several slots, a
-        member hands over its share when it leaves."""
+        """Restarts an SDK program, for which the cluster plans none. With several slots, it hands
+        over its share when it leaves."""
         gate, (name,) = self._gate, task.step.members
         gate.wait()
         if self._owns(task.step):
