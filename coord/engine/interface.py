@@ -161,10 +161,10 @@ class EngineStatus:
     sync_running_ms: int = 0
     """How long the unfinished sync of the journal has taken; 0 if there is none."""
     awaited_disks: tuple[NodeName, ...] = ()
-    """A majority answers, but commits wait for the slow disks of these nodes. The node adds this
+    """The nodes for whose slow disks commits wait, while a majority answers. The node adds this
     field and the next; the engine does not know them."""
     knows_primaries: bool = False
-    """There are `awaited_disks`, and no node has applied a change of owners that this one lacks."""
+    """Whether there are `awaited_disks`, and this node lacks no applied change of owners."""
 
     @property
     def stalled(self) -> bool:
@@ -173,12 +173,12 @@ class EngineStatus:
 
     @property
     def hears_majority(self) -> bool:
-        """Unlike `quorum`, this also holds while slow disks prevent an election."""
+        """Whether a majority answers, even while slow disks prevent an election."""
         return self.quorum or bool(self.awaited_disks)
 
     @property
     def is_current(self) -> bool:
-        """The node applies what a majority commits, or waits for disks together with it."""
+        """Whether the node applies what a majority commits, or waits for disks with it."""
         return self.knows_primaries or (self.quorum and not self.stalled)
 
 

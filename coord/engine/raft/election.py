@@ -147,8 +147,8 @@ class Elections:
         self._leader_disconnected = False
 
     def on_peer_connected(self) -> None:
-        """After an interruption of the network, leases have no time for another timeout. So a node
-        whose leader has fallen silent repeats the pre-vote that the peer has missed."""
+        """Repeats the pre-vote that the peer has missed, if the leader is silent. After an
+        interruption of the network, leases have no time for another timeout."""
         silent_s = self._clock.engine_s() - self._leader_contact_s
         if self._pre_vote.active and self._election_max_s < silent_s < inf:
             self.core.expire_election_timer()

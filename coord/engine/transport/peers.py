@@ -38,8 +38,8 @@ CONNECT_TIMEOUT_S = 0.5
 """Twice the longest round trip on earth. The kernel retries only once a second, and a healed
 network should be noticed sooner."""
 REDIALS = 5
-"""The first dial after the loss of a link begins up to this many connections within that timeout.
-The network may be about to return, and the leases are running out."""
+"""The most connections that the first dial after a link's loss begins within that timeout. The
+network may be about to return, and leases are running out."""
 HELLO_TIMEOUT_S = 2.0
 """For TLS and both hellos together; inbound, for each of the two. A busy machine needs a tenth."""
 CLOSE_TIMEOUT_S = 1.0
@@ -130,7 +130,7 @@ class PeerLinks:
         self._limited_log = RateLimitedLog(log)
         self._listeners: list[Listener] = []
         self._closing = False
-        """From then on, no link is established and no message is delivered."""
+        """Whether it has stopped establishing links and delivering messages."""
 
     @property
     def connected(self) -> Mapping[NodeName, Link]:
